@@ -162,7 +162,7 @@ delete() {
 # --- Waiting --------------------------------------------------------------------------------------
 
 # eventually SECONDS COMMAND...: repeats COMMAND until it succeeds, or returns 1 after that time.
-# COMMAND may set `why` to what it waits for.
+# COMMAND may set `why` to what it waits for, and move `deadline` (in Unix seconds).
 eventually() {
     deadline=$(($(date +%s) + $1))
     shift

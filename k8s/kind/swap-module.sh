@@ -2,9 +2,10 @@
 # swap-module.sh FILE: puts a module (.wasm or .wasm.zst) into the ConfigMap, waits until the
 # cluster has activated it, and lists the modules. No server restarts, and no call fails.
 #
-# It replaces the module of the same name, or is added to balsa.toml. Before that, it is checked,
-# also for changes that would break clients. Exit code 5 if the cluster refuses it nevertheless.
-# If the module fails its trial on the cluster's own calls, the methods and backtraces are printed.
+# It replaces the module of the same name, or is added to balsa.toml. Before that, its compatibility
+# and its migrations are checked. The leader then reviews it in full. Exit code 5 if either rejects
+# it. The review's verdict is printed, with its findings and what it has not checked. Without
+# --timeout, the script waits for as long as the review runs.
 #
 #   --save DIR            then write it to the manifests in DIR too, such as k8s/base, so that the
 #                         next `kubectl apply` keeps it
@@ -72,9 +73,17 @@ read_state() {
 }
 read_state || fail "the history of the modules cannot be read"
 
+# With the exit code of `balsa module push`.
+rejected() { printf 'error: %s\n' "$*" >&2; exit 5; }
+
 if [ -z "$unchecked" ]; then
-    balsa module check --against-cluster <"$file" ||
-        fail "the module did not pass; nothing was changed"
+    say "checking compatibility and migrations; the leader's full review follows"
+    # The check of 0.5.0 has no trial, and so lacks this flag.
+    quick=$(balsa module check --help </dev/null | grep -o -e --skip-trial | head -n 1)
+    balsa module check --against-cluster ${quick:+"$quick"} <"$file" || case $? in
+        1 | 5) rejected "the module did not pass; nothing was changed" ;;
+        *) fail "the module could not be checked; nothing was changed" ;;
+    esac
 fi
 
 scratch=$(mktemp -d)
@@ -177,6 +186,18 @@ fi
 old_state=$state
 case $answer in *'no change'*) old_state= ;; esac
 
+# Servers also ignore an unchanged file whose version a push or a rollback has replaced.
+if on_server status 2>&1 | grep -qF "module $name: the files have $hash, but"; then
+    on_server module retry "$name"
+    old_state=$state
+fi
+
+# Prints the stage of this module's review, while that runs.
+review_stage() {
+    on_server module list -o json | grep -F "\"change\":{\"hash\":\"$(hex_to_base64 "$hash")" |
+        sed -En 's/.*"stage":"(.*)","stage_kind":"STAGE_KIND_(REHEARSING|TRIAL)".*/\1/p'
+}
+
 # The kubelet updates files within 90 s, but at once if an annotation of the pod changes. It may not
 # know the new ConfigMap yet, so this is repeated.
 polls=0
@@ -185,10 +206,16 @@ is_decided() {
         "balsa/update-files=$hash-$polls" >/dev/null
     polls=$((polls + 1))
     why="the cluster has not activated $hash"
+    stage=$(review_stage 2>/dev/null)
+    if [ -n "$stage" ]; then
+        why="$why ($stage)"
+        [ -n "$timeout_given" ] || deadline=$(($(date +%s) + timeout))
+    fi
     read_state 2>/dev/null || return 1
     [ "$state" = active ] || { [ -n "$state" ] && [ "$state" != "$old_state" ]; }
 }
 eventually "$timeout" is_decided || fail "$why after $timeout s; it may still do so"
+# The list has the verdict of the active version, and what its review has not checked.
 on_server module list
 
 # This command fails if no version was tried. In a server's pod, it may see users' requests.
@@ -197,14 +224,13 @@ has_report=
 case $(on_server module trial "$name" -o json 2>/dev/null) in
     *"\"hash\":\"$(hex_to_base64 "$hash")"*'"findings":[{'*) has_findings=1 has_report=1 ;;
     *"\"hash\":\"$(hex_to_base64 "$hash")"*'"warnings":[{'*) has_report=1 ;;
-    *"\"hash\":\"$(hex_to_base64 "$hash")"*'"newErrors":"'[1-9]*) has_report=1 ;;
+    *"\"hash\":\"$(hex_to_base64 "$hash")"*'"new_errors":"'[1-9]*) has_report=1 ;;
 esac
 [ -z "$has_report" ] || on_server module trial "$name" || true
 
 if [ "$state" != active ]; then
     [ -z "$has_findings" ] || say "to activate $hash nevertheless, repeat this with --skip-trial"
-    echo "error: the cluster refuses $hash; the previous module stays active" >&2
-    exit 5
+    rejected "the cluster refuses $hash; the previous module stays active"
 fi
 
 [ -n "$save" ] || exit 0

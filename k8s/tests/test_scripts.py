@@ -33,6 +33,7 @@ def run(tmp_path):
 
     def run(script, *arguments, **programs):
         for name, text in programs.items():
+            (bin / name).unlink(missing_ok=True)
             (bin / name).write_text(f"#!/bin/sh\n{text}\n")
             (bin / name).chmod(0o755)
         env = {"PATH": str(bin), "HOME": str(tmp_path)}
@@ -186,13 +187,17 @@ def test_a_module_that_is_too_large_for_a_configmap_is_refused(run, tmp_path):
     assert "compress it" in error(run("k8s/kind/swap-module.sh", module))
 
 
-def swap(run: Run, trial: str, *options: str) -> subprocess.CompletedProcess[str]:
+def swap(
+    run: Run, trial: str, *options: str, cases: str = "", **programs: str
+) -> subprocess.CompletedProcess[str]:
     """Runs swap-module.sh on a cluster that refuses the file, and activates a push of it.
 
-    `trial` is the servers' answer to `module trial -o json`, as a command of the shell.
+    `trial` is the servers' answer to `module trial -o json`, as a command of the shell. `cases`
+    are further answers of kubectl, which come first. They find the module's row in `$row`.
     """
     row = '"hash":"q6urq6urq6ur","index":"9","name":"kv"'
-    kubectl = f"""cd; case "$*" in
+    kubectl = f"""cd; row='{row}'; case "$*" in
+        {cases}
         *'get pods'*) echo balsa-0 True ;;
         *'module inspect'*) : >history; printf 'name kv\\nhash abababababababab\\n' ;;
         *'config show'*) printf '[[module]]\\nname = "kv"\\npath = "kv.wasm"\\n' ;;
@@ -202,7 +207,8 @@ def swap(run: Run, trial: str, *options: str) -> subprocess.CompletedProcess[str
         *'module trial kv -o json') {trial} ;;
         *'module trial kv') echo 'kv.Store/Put traps; backtrace' ;;
     esac"""
-    return run("k8s/kind/swap-module.sh", *options, ROOT / "k8s/base/kvstore.wasm", kubectl=kubectl)
+    module = ROOT / "k8s/base/kvstore.wasm"
+    return run("k8s/kind/swap-module.sh", *options, module, kubectl=kubectl, **programs)
 
 
 def test_a_swap_prints_the_report_of_a_trial_only_if_this_version_has_findings(run: Run) -> None:
@@ -223,8 +229,8 @@ def test_a_swap_prints_the_report_of_a_trial_with_warnings_or_new_errors(run: Ru
     answer = """echo '{"activation":{"hash":"q6urq6urq6ur","trial":{%s}}}'"""
     for trial, is_printed in [
         ('"warnings":[{}]', True),
-        ('"methods":[{"newErrors":"12"}]', True),
-        ('"methods":[{"newErrors":"0"}],"warnings":[]', False),
+        ('"methods":[{"new_errors":"12"}]', True),
+        ('"methods":[{"new_errors":"0"}],"warnings":[]', False),
     ]:
         ran = swap(run, answer % trial)
         assert ("Put traps; backtrace" in ran.stdout) == is_printed, ran
@@ -232,6 +238,63 @@ def test_a_swap_prints_the_report_of_a_trial_with_warnings_or_new_errors(run: Ru
 
 def test_a_swap_can_skip_the_trial(run: Run) -> None:
     ran = swap(run, "exit 1", "--skip-trial")
+    assert (ran.returncode, ran.stderr) == (0, ""), ran
+
+
+@pytest.mark.parametrize("flag", ["--skip-trial", ""])
+def test_the_check_of_a_swap_leaves_the_trial_to_the_leader(run: Run, flag: str) -> None:
+    cases = f"""*'module check --help'*) echo '  --against-cluster  {flag}' ;;
+        *'module check'*) echo "$*" ;;"""
+    ran = swap(run, "exit 1", cases=cases)
+    [check] = re.findall(r"balsa module check (.*) /dev/stdin", ran.stdout)
+    assert check == f"--against-cluster {flag}".strip(), ran
+
+
+@pytest.mark.parametrize(("of_check", "of_script"), [(1, 5), (5, 5), (3, 1)])
+def test_a_failed_check_changes_nothing_and_only_a_rejection_has_exit_code_5(
+    run: Run, of_check: int, of_script: int
+) -> None:
+    cases = f"""*--against-cluster*) exit {of_check} ;;
+        *'patch configmap'*) echo patched ;;"""
+    ran = swap(run, "exit 1", cases=cases)
+    assert ran.returncode == of_script and "nothing was changed" in error(ran)
+    assert "patched" not in ran.stdout
+
+
+def slow_swap(run: Run, kind: str, *options: str) -> subprocess.CompletedProcess[str]:
+    """Swaps on a cluster that is in a stage of this kind for ten polls of one minute each."""
+    stage = f'"stage":"%s rows","stage_kind":"STAGE_KIND_{kind}"'
+    cases = f"""*'patch configmap'*) echo 0 >polls ;;
+        *'module list -o json')
+            polls=$(cat polls)
+            printf '{{"change":{{"hash":"q6urq6urq6ur",{stage}}}}}\\n' $polls
+            [ $polls != 10 ] || echo "{{\\"activated\\":{{}},$row}}" >history
+            ;;
+        *'module list') printf 'review incomplete\\nunchecked: the invariant\\n' ;;"""
+    clock = {
+        "date": "cd; echo $(($(cat polls) * 60))",
+        "sleep": "cd; echo $(($(cat polls) + 1)) >polls",
+    }
+    return swap(run, "exit 1", *options, cases=cases, **clock)
+
+
+@pytest.mark.parametrize("kind", ["REHEARSING", "TRIAL"])
+def test_a_swap_waits_for_a_long_review_and_prints_what_is_unchecked(run: Run, kind: str) -> None:
+    ran = slow_swap(run, kind)
+    assert (ran.returncode, ran.stderr) == (0, ""), ran
+    assert "(9 rows)" in ran.stdout and "unchecked: the invariant" in ran.stdout
+
+
+def test_a_swap_gives_up_outside_of_a_review_or_after_a_given_timeout(run: Run) -> None:
+    assert "after 180 s" in error(slow_swap(run, "OTHER"))
+    assert "(2 rows) after 100 s" in error(slow_swap(run, "TRIAL", "--timeout", "100"))
+
+
+def test_a_swap_deploys_an_unchanged_file_that_a_rollback_has_replaced(run: Run) -> None:
+    cases = """*'patch configmap'*) echo 'patched (no change)' ;;
+        *'balsa status') echo 'module kv: the files have abababababab, but a push or a rollback' ;;
+        *'module retry kv') echo "{\\"activated\\":{},$row}" >history ;;"""
+    ran = swap(run, "exit 1", "--timeout", "1", cases=cases)
     assert (ran.returncode, ran.stderr) == (0, ""), ran
 
 
