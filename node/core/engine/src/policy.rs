@@ -47,6 +47,11 @@ impl<'a> From<&'a str> for Caller<'a> {
 }
 
 impl<'a> Caller<'a> {
+    /// The caller of a logged command.
+    pub fn of(call: &'a balsa_protocol::command::Call) -> Self {
+        Self { name: &call.caller, claims: &call.claims, metadata: &call.metadata }
+    }
+
     /// The issuer of its JWT.
     pub fn issuer(self) -> Option<&'a str> {
         self.values("iss").next()

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use balsa_engine::state_machine::{Reader, Tap, Tapped, View, WrittenKeys};
 use balsa_protocol::command::Call;
 
-use crate::Candidate;
 use crate::rehearsal::watched_prefixes;
+use crate::{Candidate, Rewind};
 
 /// Evidence that is still being collected. It holds pages of the state's file, so finish it soon.
 #[derive(Debug)]
@@ -25,6 +25,8 @@ pub struct Evidence {
     pub(crate) entries: Vec<Tapped>,
     /// Recent commands and queries, the oldest first. `None`: there is no cluster to ask for them.
     pub(crate) calls: Option<Vec<Call>>,
+    /// Recent commands with their earlier rows.
+    pub(crate) rewinds: Vec<Rewind>,
     /// Only if an activation follows: the keys written after `start`.
     pub(crate) written: Option<WrittenKeys>,
 }
@@ -32,13 +34,19 @@ pub struct Evidence {
 impl Evidence {
     /// A state without clients, such as that of a backup.
     pub fn of_state(real: &Reader) -> Self {
-        let start = real.view();
-        Self { real: real.clone(), start, entries: Vec::new(), calls: None, written: None }
+        Self {
+            real: real.clone(),
+            start: real.view(),
+            entries: Vec::new(),
+            calls: None,
+            rewinds: Vec::new(),
+            written: None,
+        }
     }
 
     /// `calls` are those that the nodes [remember](crate::Sample).
-    pub fn with_calls(self, calls: Vec<Call>) -> Self {
-        Self { calls: Some(calls), ..self }
+    pub fn with_calls(self, calls: Vec<Call>, rewinds: Vec<Rewind>) -> Self {
+        Self { calls: Some(calls), rewinds, ..self }
     }
 }
 

@@ -14,7 +14,7 @@
 //! | `review` | the result: objections, warnings, and what was not checked |
 //! | `candidate` | the version, and what a review may use |
 //! | `evidence` | the state, the entries after it, and remembered calls |
-//! | `sample` | how a node remembers calls |
+//! | `sample`, `rewind` | how a node remembers calls, and the rows that commands have changed |
 //! | `steps` | the order of the steps |
 //! | `rehearsal` | migrations and background work |
 //! | `trial` | calls, timers and the invariant |
@@ -33,6 +33,7 @@ pub mod invariant;
 mod rehearsal;
 pub mod replay;
 mod review;
+mod rewind;
 mod sample;
 mod score;
 mod steps;
@@ -47,5 +48,6 @@ pub use self::earlier::{is_by_rehearsal, is_of_a_call};
 pub use self::evidence::{Evidence, Listening};
 pub use self::rehearsal::{Figures, LateRows, compares_indexes};
 pub use self::review::Review;
+pub use self::rewind::{Rewind, Rewinds};
 pub use self::sample::{Sample, Selection, merge_samples};
 pub use self::steps::ReviewedCopy;

@@ -150,6 +150,14 @@ impl Review {
         })
     }
 
+    /// The real index may lack keys of the candidate, so it must wait for its check.
+    pub(crate) fn note_changed(&mut self, index: &str) {
+        self.unchanged_indexes.retain(|name| name != index);
+        if !self.changed_indexes.iter().any(|name| name == index) {
+            self.changed_indexes.push(index.into());
+        }
+    }
+
     /// One for each finding of the record, and then for each warning. These are users' data.
     pub fn details(&self) -> Vec<TrialDetail> {
         self.score.details()

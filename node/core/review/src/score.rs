@@ -211,7 +211,7 @@ impl Score {
 
     pub(crate) fn has_tried_anything(&self) -> bool {
         let has_run = |result| matches!(result, InvariantResult::Passes | InvariantResult::Fails);
-        self.calls() > 0 || self.invariant.into_iter().any(has_run)
+        self.calls() > 0 || !self.gaps.is_empty() || self.invariant.into_iter().any(has_run)
     }
 
     /// The methods that no call has reached, and those that have only returned errors.

@@ -90,7 +90,7 @@ impl Review {
         evidence: Evidence,
         bounds: &Bounds,
     ) -> Option<ReviewedCopy> {
-        let Evidence { real, start, entries, calls, written } = evidence;
+        let Evidence { real, start, entries, calls, rewinds, written } = evidence;
         let replaces_code = candidate.replaces_code(&start);
         self.is_rehearsed = true;
         self.is_recorded = replaces_code && candidate.urgency != Urgency::Rollback;
@@ -103,7 +103,7 @@ impl Review {
         // This comes first, since a long migration lets go of the state that it began with.
         let responses = candidate
             .gets_trial(&start)
-            .then(|| ActiveResponses::collect(candidate, &real, &start, calls, bounds));
+            .then(|| ActiveResponses::collect(candidate, &real, &start, calls, rewinds, bounds));
         match candidate.urgency {
             Urgency::Normal if replaces_code && responses.is_none() => {
                 self.leave_unchecked(TAKES_OVER.into());

@@ -126,7 +126,9 @@ impl<'a> Module<'a> {
             && (self.desired.contains_key(&row.hash[..]) || has_failed_trial(row))
         {
             let mut outcome = outcome(row);
-            outcome.extend(row.trial.iter().map(|tried| format!("\n{}", trial::summary(tried))));
+            let verdict =
+                |tried| [trial::summary(tried)].into_iter().chain(trial::reservations(tried));
+            outcome.extend(row.trial.iter().flat_map(verdict).map(|line| format!("\n{line}")));
             let outcome = outcome.replace('\n', "\n    ");
             terminal.styled(BAD, format!("  {} at index {}: {outcome}", title(row), row.index))?;
         }

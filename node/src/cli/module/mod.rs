@@ -72,7 +72,7 @@ pub(super) enum Command {
     Trial { name: String },
     /// Deploy the version in the files again, if it was rejected, waits for a node, or was replaced
     Retry {
-        /// Only this module, also if a push or a rollback is newer than its file
+        /// Only this module, also if its file was accepted before a push or a rollback
         #[arg(default_value = "")]
         name: String,
         /// Do not wait for this node; a majority must be ready

@@ -2,7 +2,6 @@
 
 use balsa_client::fake::stream;
 use balsa_engine::command::TrapClass;
-use balsa_engine::testing::relay;
 use balsa_protocol::admin::module_push_response::Event;
 use balsa_protocol::admin::{
     ModulePushRequest, ModulePushResponse, ModuleTrialResponse, TrialDetail,
@@ -121,7 +120,7 @@ fn a_trial_that_passes_adds_one_line_to_a_push_and_none_on_an_idle_cluster() {
     let result = "kvstore 0.1.0 abababababab: activated, at index 100\n";
     let ran = push(&cluster(passed(), None), &[]).exits(Exit::Ok);
     assert_eq!(ran.text(), result);
-    assert_eq!(ran.err, "trial passed: 42 calls, 2 answered differently, fuel +12 %\n");
+    assert_eq!(ran.err, "review passed: 42 calls, 2 answered differently, fuel +12 %\n");
 
     let idle = Trial {
         verdict: TrialVerdict::Unchecked.into(),
@@ -138,7 +137,7 @@ fn the_report_has_all_figures_and_users_text_cannot_control_the_terminal() {
     let ran = Shell::on(&cluster, &["module", "trial", "kvstore"]).run().exits(Exit::Ok);
     insta::assert_snapshot!(ran.text().replace(&TrapClass::OutOfFuel.to_string(), "CLASS"), @r#"
     kvstore 0.2.0 bcbcbcbcbcbc: refused at index 171, 1970-01-01T00:00:00Z
-    trial failed: 50 calls, 1 answered differently, 1 trapped, fuel +12 %, partly unchecked
+    review failed: 50 calls, 1 answered differently, 1 trapped, fuel +12 %
     METHOD        EQUAL  DIFFERENT  NEW ERRORS  TRAPPED  FUEL
     kv.Store/Put  48     1          0           1        +12 %
     no calls to try: kv.Store/Get
@@ -188,7 +187,7 @@ fn a_push_shows_the_table_if_calls_that_were_ok_are_now_errors() {
     row.trial.as_mut().unwrap().methods =
         vec![TrialMethod { new_errors: 9, ..method("Put", [0; 3]) }];
     insta::assert_snapshot!(push(&cluster(row, None), &[]).exits(Exit::Ok).err, @"
-    trial passed with new errors: 9 calls, 9 OK before and now an error
+    review passed with new errors: 9 calls, 9 OK before and now an error
     METHOD        EQUAL  DIFFERENT  NEW ERRORS  TRAPPED  FUEL
     kv.Store/Put  0      0          9           0        -
     invariant: none
@@ -200,12 +199,12 @@ fn a_push_shows_the_details_of_failures_that_reject_nothing() {
     use TrialFindingKind::{ExcusedTrap, InvariantFailedBefore, InvariantUnexplained};
     use TrialVerdict::{Inconclusive, Passed};
     for (verdict, kind, summary, warning) in [
-        (Inconclusive, ExcusedTrap, "trial inconclusive: traps that", "perhaps only on the copy"),
-        (Inconclusive, InvariantUnexplained, "trial inconclusive", "the cause is not known"),
+        (Inconclusive, ExcusedTrap, "review incomplete: traps that", "perhaps only on the copy"),
+        (Inconclusive, InvariantUnexplained, "review incomplete", "the cause is not known"),
         (
             Passed,
             InvariantFailedBefore,
-            "trial had no calls to try: the invariant already failed before\n",
+            "review passed: the invariant already failed before\n",
             "warning: the data already broke",
         ),
     ] {
@@ -232,17 +231,6 @@ fn a_report_says_that_a_later_version_had_no_trial() {
     cluster.change(|cluster| cluster.history.push(Activation { trial: None, ..rejected() }));
     let err = report().err;
     assert!(err.starts_with("kvstore 0.2.0 bcbcbcbcbcbc was refused before its trial"), "{err}");
-}
-
-#[test]
-fn a_check_says_that_it_has_not_run_the_invariant() {
-    let rule = r#"(func (export "balsa_check") (result i32) (i32.const 0))"#;
-    let cluster = cluster(passed(), None);
-    for (code, has_note) in [(rule, true), ("", false)] {
-        let shell = Shell::on(&cluster, &["module", "check", "a.wasm", "--against-cluster"]);
-        let ran = shell.file("a.wasm", &relay::wasm("a", "A", code)).run().exits(Exit::Ok);
-        assert_eq!(ran.err.contains("tried only at the swap"), has_note, "{}", ran.err);
-    }
 }
 
 #[test]
@@ -293,10 +281,11 @@ fn the_list_and_the_history_show_the_verdicts() {
     let run = |arguments: &[&str]| Shell::on(&cluster, arguments).run().exits(Exit::Ok);
     insta::assert_snapshot!(run(&["module", "list"]).text(), @"
     kvstore 0.1.0 abababababab: active since index 0
-      trial passed: 42 calls, 2 answered differently, fuel +12 %
+      review passed: 42 calls, 2 answered differently, fuel +12 %
       kvstore 0.2.0 bcbcbcbcbcbc at index 171: refused
         Put traps
-        trial failed: 50 calls, 1 answered differently, 1 trapped, fuel +12 %, partly unchecked
+        review failed: 50 calls, 1 answered differently, 1 trapped, fuel +12 %
+        unchecked: the invariant ran out of time
     ");
     let json = run(&["module", "list", "-o", "json"]).json();
     assert_eq!(json["trial"]["verdict"], "TRIAL_VERDICT_PASSED");
@@ -304,8 +293,8 @@ fn the_list_and_the_history_show_the_verdicts() {
 
     let history = run(&["module", "history"]);
     let text = history.text();
-    assert!(text.contains("  activated; trial passed\n"), "{text}");
-    assert!(text.contains("  refused; trial failed\n"), "{text}");
+    assert!(text.contains("  activated; review passed\n"), "{text}");
+    assert!(text.contains("  refused; review failed\n"), "{text}");
 }
 
 /// Released copies of `swap-module.sh` search each line for these texts.

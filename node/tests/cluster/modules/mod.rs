@@ -6,6 +6,7 @@ mod code_cache;
 mod declarations;
 pub(crate) mod edits;
 mod files;
+mod hotfixes;
 mod imports;
 mod interruptions;
 mod own_limits;

@@ -153,7 +153,7 @@ async fn a_check_of_an_endless_migration_ends_in_its_timeout_and_frees_the_node(
     write_next(cluster, "", u32::MAX);
     let printed =
         run(cluster, "deployer", &format!("{CHECK} --timeout 8s --allow pause:0.2.0"), 0).await;
-    assert!(printed.contains("unchecked: migrations and unique indexes were not"), "{printed}");
+    assert!(printed.contains("unchecked: migrations, which were not rehearsed"), "{printed}");
 
     let copies = || fs::read_dir(cluster.nodes[0].data_dir.join("tmp")).unwrap().count();
     until("the copy is deleted", async || (copies() == 0).then_some(())).await;
@@ -162,22 +162,20 @@ async fn a_check_of_an_endless_migration_ends_in_its_timeout_and_frees_the_node(
 }
 
 #[tokio::test]
-async fn a_check_gives_way_to_a_push() {
+async fn an_endless_check_does_not_hold_up_a_push() {
     let cluster = &start().await;
     write_next(cluster, "", u32::MAX);
-    // It is rehearsed and refused, so it can be pushed again and again.
-    let refused = Tape { version: "0.3.0", migrate: "refuse", backfill: 1, ..Tape::default() };
-    fs::write(cluster.dir().join("refused.wasm"), refused.wasm()).unwrap();
+    let hotfix = Tape { version: "0.1.1", backfill: 1, ..Tape::default() };
+    fs::write(cluster.dir().join("hotfix.wasm"), hotfix.wasm()).unwrap();
 
-    let pushes = async {
-        loop {
-            run(cluster, "deployer", "module push DIR/refused.wasm", 5).await;
-        }
+    let push = async {
+        let copies = || fs::read_dir(cluster.nodes[0].data_dir.join("tmp")).unwrap().count();
+        until("the check has its copy on disk", async || (copies() > 0).then_some(())).await;
+        run(cluster, "deployer", "module push DIR/hotfix.wasm", 0).await
     };
     let check = format!("{CHECK} --allow pause:0.2.0");
-    let printed = tokio::select! {
-        printed = run(cluster, "deployer", &check, 0) => printed,
-        never = pushes => never,
-    };
-    assert!(printed.contains("this node is rehearsing another version"), "{printed}");
+    tokio::select! {
+        printed = run(cluster, "deployer", &check, 0) => panic!("the check has ended: {printed}"),
+        printed = push => assert!(printed.contains("activated"), "{printed}"),
+    }
 }

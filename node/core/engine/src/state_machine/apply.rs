@@ -349,7 +349,7 @@ impl StateMachine {
         debug_assert!(!self.txn.has_written(), "a failed call would undo writes of the host");
         let result = self.execute(job, run)?;
         if let Some(observe) = &self.feed.call_observer {
-            observe(call);
+            observe(call, &active.module, &self.txn);
         }
         let timing = result.timing();
         let reply = match result.outcome {

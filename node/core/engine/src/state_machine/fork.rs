@@ -18,7 +18,7 @@ use super::fork_file::{Backing, ScratchFiles};
 use super::{StateMachine, View, sdk_rows};
 use crate::command::Reply;
 use crate::guest_log::{GuestLog, Tally};
-use crate::storage::Txn;
+use crate::storage::{OwnedRow, Txn};
 use crate::wasm::{Engine, HostFault, Module};
 
 /// How an entry of a fork differs from that of a log, so that a rehearsal learns more from it.
@@ -219,12 +219,12 @@ impl Fork {
         self.publish_unlogged()
     }
 
-    /// Gives each of these stored keys the value that it has in `real`, or deletes it.
-    pub fn copy_rows(&mut self, real: &View, keys: &[Vec<u8>]) -> Result<(), HostFault> {
-        for key in keys {
-            match real.state.get(key)? {
-                Some(value) => self.machine.txn.put(key.clone(), value),
-                None => self.machine.txn.delete(key.clone()),
+    /// Gives each of these stored keys a value, or deletes it.
+    pub fn put_rows(&mut self, rows: impl IntoIterator<Item = OwnedRow>) -> Result<(), HostFault> {
+        for (key, value) in rows {
+            match value {
+                Some(value) => self.machine.txn.put(key, value),
+                None => self.machine.txn.delete(key),
             }
         }
         self.publish_unlogged()

@@ -14,6 +14,8 @@ use prost::Message;
 
 use super::{Reader, StateMachine, View};
 use crate::command::{Nested, Reply};
+use crate::storage::Txn;
+use crate::wasm::Module;
 
 /// Memory of all entries of one tap.
 const BYTES_MAX: usize = 24 * 1024 * 1024;
@@ -24,8 +26,8 @@ const KEYS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// What a key takes in memory besides its bytes.
 const KEY_BYTES: usize = 48;
 
-/// Gets each command for which a module has run, on the state machine's thread.
-pub type CallObserver = Arc<dyn Fn(&Call) + Send + Sync>;
+/// Gets each command with the module that has run it and its writes, on the state machine's thread.
+pub type CallObserver = Arc<dyn Fn(&Call, &Module, &Txn) + Send + Sync>;
 
 /// The open taps. The state machine holds their lock during a batch, until that is published.
 #[derive(Default)]

@@ -58,7 +58,7 @@ pub(crate) use reads::Reads;
 pub(crate) use saved::SavedRows;
 pub use scrub::{SCRUB_BYTES_PER_SECOND, Scrubbed};
 pub(crate) use trail::{Stretch, Trail};
-pub use txn::{ModuleState, Txn};
+pub use txn::{ModuleState, OwnedRow, Txn};
 pub use unnamed::UnnamedFiles;
 pub use view::{ReadView, Visit};
 

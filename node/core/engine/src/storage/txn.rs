@@ -7,6 +7,7 @@ use std::mem::{replace, take};
 use std::ops::ControlFlow;
 
 use super::gaps::Gaps;
+use super::keys::Key;
 use super::row_cache::RowCache;
 use super::{Error, Overlay, ReadView, Reads, Row, Trail, Visit, keys};
 use crate::wasm::{HostFault, ScanRange, State};
@@ -26,6 +27,9 @@ pub struct Txn {
 
 /// Rows in the order in which they were written, each with the one that it replaced in the overlay.
 type Undo = Vec<(Row, Option<Row>)>;
+
+/// A stored key, and its value if it has one.
+pub type OwnedRow = (Vec<u8>, Option<Vec<u8>>);
 
 /// A point of the running command to which it can go back. Savepoints end in reverse order.
 #[must_use]
@@ -95,6 +99,19 @@ impl Txn {
     pub(crate) fn put_keys(&self, prefix: &[u8]) -> impl Iterator<Item = &[u8]> {
         let changes = self.command.range(prefix, super::keys::after_prefix(prefix).as_deref());
         changes.filter_map(|(key, value)| value.map(|_| key))
+    }
+
+    /// The modules' rows that the running command has changed, with their values before it. `None`
+    /// if they have more than `bytes_max`, or cannot be read.
+    pub fn earlier_rows(&self, bytes_max: usize) -> Option<Vec<OwnedRow>> {
+        let keys = self.command.iter().map(|(key, _)| key);
+        let mut room = bytes_max;
+        let mut rows = Vec::new();
+        for key in keys.filter(|key| matches!(Key::decode(key), Some(Key::State { .. }))) {
+            room = room.checked_sub(key.len() + self.view.value_len(key).ok()?.unwrap_or(0))?;
+            rows.push((key.to_vec(), self.view.get(key).ok()?));
+        }
+        Some(rows)
     }
 
     pub(crate) fn savepoint(&mut self) -> Savepoint {

@@ -10,8 +10,10 @@ use std::time::Instant;
 use balsa_engine::inspect;
 use balsa_engine::policy::Caller;
 use balsa_engine::state_machine::{StateMachine, View};
+use balsa_engine::storage::Txn;
+use balsa_engine::wasm::Module;
 use balsa_protocol::command::Call;
-use balsa_review::Sample;
+use balsa_review::{Rewind, Rewinds, Sample};
 use parking_lot::Mutex;
 
 use crate::service::Query;
@@ -20,6 +22,7 @@ use crate::service::Query;
 pub(crate) struct Traffic {
     commands: Mutex<Sample>,
     queries: Mutex<Sample>,
+    rewinds: Mutex<Rewinds>,
 }
 
 impl Traffic {
@@ -27,10 +30,9 @@ impl Traffic {
     pub(super) fn of(machine: &mut StateMachine) -> Arc<Self> {
         let traffic = Arc::new(Self::default());
         let observer = traffic.clone();
-        machine.observe_calls(Arc::new(move |call: &Call| {
-            let caller =
-                Caller { name: &call.caller, claims: &call.claims, metadata: &call.metadata };
-            observer.commands.lock().offer(&call.method, caller, &call.request);
+        machine.observe_calls(Arc::new(move |call: &Call, module: &Module, txn: &Txn| {
+            observer.commands.lock().offer(&call.method, Caller::of(call), &call.request);
+            observer.rewinds.lock().offer(call, module, txn);
         }));
         traffic
     }
@@ -59,6 +61,13 @@ impl Traffic {
             calls.extend(selection.into_calls());
         }
         calls
+    }
+
+    /// The commands that can reach a module, with the rows that they have changed.
+    pub(crate) fn rewinds(&self, view: &View, module: &str) -> Vec<Rewind> {
+        let methods = methods_that_reach(view, module);
+        let selection = self.rewinds.lock().select(|method| methods.contains(method));
+        Rewind::all_of(selection)
     }
 
     /// When a call that can reach a module has last come.

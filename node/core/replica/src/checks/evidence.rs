@@ -74,7 +74,7 @@ impl Collector {
         let merge = move || {
             let mut calls = traffic.remembered(&view, candidate.name());
             of_peers.into_iter().flatten().for_each(|of_peer| merge_samples(&mut calls, of_peer));
-            Ok(evidence.with_calls(calls))
+            Ok(evidence.with_calls(calls, traffic.rewinds(&view, candidate.name())))
         };
         Ok((blocking(merge).await?, silent))
     }

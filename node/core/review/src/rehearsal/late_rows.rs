@@ -3,7 +3,8 @@
 //! The active version gives such a row the keys of its own index functions. If the candidate gives
 //! it another key, a unique index would take that key a second time before its check has reached
 //! the row. So the leader brings these rows to the copy, and has the candidate index them there.
-//! It holds commands back during the last round, until the activation is logged.
+//! The candidate must also be able to convert them. The leader holds commands back during the last
+//! round, until the activation is logged.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -14,7 +15,7 @@ use balsa_engine::wasm::{HostFault, Module};
 use balsa_sdk::abi::{self, Collection, Phase, Work};
 
 use super::work::{STEP_ROWS, describe_failure, failure_of};
-use super::{Rehearsed, Unfinished, compared_indexes, declared, stored_prefix};
+use super::{Rehearsed, Unfinished, compared_indexes, converted_maps, declared, stored_prefix};
 use crate::{Candidate, Review, Stage, Urgency, Watcher};
 
 /// Rows that are brought to the copy between two looks at its memory.
@@ -25,17 +26,18 @@ const COPIED_ROWS: usize = 256;
 pub struct LateRows {
     fork: Fork,
     written: WrittenKeys,
-    /// The indexes that are complete on the copy.
-    indexes: Vec<Collection>,
+    /// The indexes that are complete on the copy, and the converted maps that none of those reads.
+    watched: Vec<Collection>,
     /// A late row of these maps would first need the migrations.
     migrated_maps: BTreeSet<String>,
     /// Otherwise a duplicate is only a warning.
     is_thorough: bool,
 }
 
-/// The stored keys that matter to the indexes of `module` begin with these.
+/// The stored keys that matter to the indexes and conversions of `module` begin with these.
 pub(crate) fn watched_prefixes(view: &View, module: &Module) -> Vec<Vec<u8>> {
     let names = compared_indexes(view, module).flat_map(|index| [&index.name, &index.map]);
+    let names = names.chain(converted_maps(view, module).map(|map| &map.name));
     names.map(|name| stored_prefix(module.name(), name)).collect()
 }
 
@@ -46,7 +48,7 @@ impl LateRows {
         written: WrittenKeys,
         review: &Review,
     ) -> Option<Self> {
-        let Rehearsed { mut fork, migrated_maps, incomplete_indexes, .. } = rehearsed;
+        let Rehearsed { mut fork, migrated_maps, incomplete_indexes, converted, .. } = rehearsed;
         // Each activation begins a copy anew, with its indexes.
         let is_copy = |name: &str| {
             declared(&candidate.module).any(|map| map.name == name && !map.copy_of.is_empty())
@@ -56,53 +58,68 @@ impl LateRows {
                 && !incomplete_indexes.contains(&index.name)
                 && !is_copy(&index.map)
         };
-        let indexes: Vec<_> = super::indexes(&candidate.module).filter(matters).cloned().collect();
+        let indexes: Vec<_> = super::indexes(&candidate.module).filter(matters).collect();
+
+        let is_thorough = candidate.urgency == Urgency::Normal;
+        let is_unread = |map: &Collection| indexes.iter().all(|index| index.map != map.name);
+        let maps = converted.into_iter().filter(|map| is_thorough && is_unread(map));
+        let watched: Vec<_> = indexes.iter().copied().cloned().chain(maps).collect();
 
         if candidate.activate.limits.is_some_and(|limits| limits.max_bytes.is_some()) {
             fork.set_quota(u64::MAX);
         }
-        let is_thorough = candidate.urgency == Urgency::Normal;
-        (!indexes.is_empty()).then_some(Self { fork, written, indexes, migrated_maps, is_thorough })
+        (!watched.is_empty()).then_some(Self { fork, written, watched, migrated_maps, is_thorough })
     }
 
     /// Checks the rows that were written since the last call, and adds the result to `review`.
     pub fn check(&mut self, review: &mut Review, watcher: &Watcher) {
         if let Err(Unfinished(why)) = self.try_check(review, watcher) {
-            for index in std::mem::take(&mut self.indexes) {
-                leave_unchecked(&index, review, &why);
+            for collection in std::mem::take(&mut self.watched) {
+                if collection.unique {
+                    review.note_changed(&collection.name);
+                }
+                leave_unchecked(&collection, review, &why);
             }
         }
     }
 
-    /// Whether no index is left whose late rows can be checked.
+    /// Whether no collection is left whose late rows can be checked.
     pub fn is_over(&self) -> bool {
-        self.indexes.is_empty()
+        self.watched.is_empty()
     }
 
     fn try_check(&mut self, review: &mut Review, watcher: &Watcher) -> Result<(), Unfinished> {
         let too_many = || Unfinished("clients have written too many of them".into());
         let (written, real) = self.written.take().ok_or_else(too_many)?;
         for keys in written.chunks(COPIED_ROWS) {
-            self.fork.copy_rows(&real, keys)?;
+            let row = |key: &Vec<u8>| Ok((key.clone(), real.state().get(key)?));
+            self.fork.put_rows(keys.iter().map(row).collect::<Result<Vec<_>, HostFault>>()?)?;
             self.prepare(watcher)?;
         }
         drop(real);
 
-        for index in self.indexes.clone() {
-            let entries = self.with_prefix(&written, &index.map);
+        for collection in self.watched.clone() {
+            let is_index = collection.kind() == abi::Kind::Index;
+            let map = if is_index { &collection.map } else { &collection.name };
+            let entries = self.with_prefix(&written, map);
             if entries.is_empty() {
                 continue;
             }
-            if self.migrated_maps.contains(&index.map) {
-                self.indexes.retain(|other| *other != index);
-                leave_unchecked(&index, review, "they would first need the migrations");
+            if self.migrated_maps.contains(map) {
+                self.watched.retain(|other| *other != collection);
+                leave_unchecked(&collection, review, "they would first need the migrations");
                 continue;
             }
 
-            let rows = self.with_prefix(&written, &index.name);
-            if let Some(failed) = self.check_index(&index, entries, rows, review, watcher)? {
-                self.indexes.retain(|other| *other != index);
-                self.report(&index, &failed, review)?;
+            let failed = if is_index {
+                let rows = self.with_prefix(&written, &collection.name);
+                self.check_index(&collection, entries, rows, review, watcher)?
+            } else {
+                self.run_steps(&collection, Phase::Rewrite, entries, &mut Vec::new(), watcher)?
+            };
+            if let Some(failed) = failed {
+                self.watched.retain(|other| *other != collection);
+                self.report(&collection, &failed, review)?;
             }
         }
         Ok(())
@@ -122,10 +139,7 @@ impl LateRows {
         let failed = self.run_steps(index, Phase::Fill, entries, &mut added, watcher)?;
         if failed.is_some() || !added.is_empty() {
             // The real index lacks these keys, so it must take no new key until it is repaired.
-            review.unchanged_indexes.retain(|name| *name != index.name);
-            if !review.changed_indexes.contains(&index.name) {
-                review.changed_indexes.push(index.name.clone());
-            }
+            review.note_changed(&index.name);
         }
         if failed.is_some() || !index.unique {
             return Ok(failed);
@@ -166,20 +180,21 @@ impl LateRows {
         Ok(suspects.into_iter().collect())
     }
 
-    /// Runs a phase of the index's check on the rows with these sorted keys, and notes the rows of
-    /// the index that it writes. Returns the work that has failed, if any has.
+    /// Runs a phase of an index's check, or a map's conversion, on the rows with these sorted keys,
+    /// and notes the rows of that collection that it writes. Returns the work that has failed, if any has.
     fn run_steps(
         &mut self,
-        index: &Collection,
+        collection: &Collection,
         phase: Phase,
         mut pending: &[Vec<u8>],
         written: &mut Vec<Vec<u8>>,
         watcher: &Watcher,
     ) -> Result<Option<Work>, Unfinished> {
-        let name = [&index.name, abi::CHECK].concat();
+        let is_check = phase != Phase::Rewrite;
+        let name = format!("{}{}", collection.name, if is_check { abi::CHECK } else { "" });
         let state = keys::state_prefix(self.fork.name());
-        let index_prefix = stored_prefix(self.fork.name(), &index.name);
-        let scanned = if phase == Phase::Fill { &index.map } else { &index.name };
+        let collection_prefix = stored_prefix(self.fork.name(), &collection.name);
+        let scanned = if phase == Phase::Fill { &collection.map } else { &collection.name };
         let scanned = stored_prefix(self.fork.name(), scanned);
 
         let mut rows_max = STEP_ROWS;
@@ -193,11 +208,10 @@ impl LateRows {
 
             let before = self.key_before(&scanned, first)?;
             let after = before.map(|key| key[state.len()..].to_vec()).unwrap_or_default().into();
-            let step =
-                Work { phase: phase.into(), after, step: rows, is_check: true, ..<_>::default() };
+            let step = Work { phase: phase.into(), after, step: rows, is_check, ..<_>::default() };
             self.fork.step_work(&name, step.clone())?;
             written.extend(
-                self.fork.written.iter().filter(|key| key.starts_with(&index_prefix)).cloned(),
+                self.fork.written.iter().filter(|key| key.starts_with(&collection_prefix)).cloned(),
             );
 
             let next = sdk_rows::work(&self.fork.rows(), self.fork.name(), &name)?;
@@ -282,12 +296,12 @@ impl LateRows {
 
     fn report(
         &self,
-        index: &Collection,
+        collection: &Collection,
         failed: &Work,
         review: &mut Review,
     ) -> Result<(), HostFault> {
-        let finding = failure_of(&index.name, review.score.to_index);
-        let message = describe_failure(&self.fork, Some(index), failed)?;
+        let finding = failure_of(&collection.name, review.score.to_index);
+        let message = describe_failure(&self.fork, Some(collection), failed)?;
         if self.is_thorough {
             review.score.find(finding, String::new(), &message, None);
         } else {
@@ -297,10 +311,9 @@ impl LateRows {
     }
 }
 
-/// After a conversion, the index then waits for its check on the real state.
-fn leave_unchecked(index: &Collection, review: &mut Review, why: &str) {
-    review.unchanged_indexes.retain(|name| *name != index.name);
-    let index = index.name.escape_debug();
-    review
-        .leave_unchecked(format!("the keys in `{index}` of rows written during the review: {why}"));
+/// After a conversion, an index then waits for its check on the real state.
+fn leave_unchecked(collection: &Collection, review: &mut Review, why: &str) {
+    review.unchanged_indexes.retain(|name| *name != collection.name);
+    let name = collection.name.escape_debug();
+    review.leave_unchecked(format!("`{name}` for rows written during the review: {why}"));
 }

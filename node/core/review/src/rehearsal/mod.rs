@@ -54,6 +54,8 @@ pub(crate) struct Rehearsed {
     pub(crate) has_changed_rows: bool,
     /// Whether the version is rejected already, for the pause of its migrations.
     pub(crate) has_objection: bool,
+    /// The maps whose values get a new version.
+    converted: Vec<Collection>,
     /// The maps that the migrations have written to.
     migrated_maps: BTreeSet<String>,
     /// The indexes that lack keys on the copy, or have duplicates.
@@ -117,6 +119,7 @@ impl<'a> Rehearsal<'a> {
         fork.show_logs(bounds.shows_logs);
         let copy = Rehearsed {
             fork,
+            converted: converted_maps(&start, module).cloned().collect(),
             start: Some(start),
             has_changed_rows: false,
             has_objection: false,
@@ -195,12 +198,20 @@ pub fn compares_indexes(view: &View, module: &Module) -> bool {
 
 /// The indexes that are unique, or whose map gets values of a new version.
 fn compared_indexes<'a>(view: &View, module: &'a Module) -> impl Iterator<Item = &'a Collection> {
+    let converted: Vec<_> = converted_maps(view, module).collect();
+    let is_converted =
+        move |name: &str| converted.iter().any(|map| map.name == name && map.keeps_type);
+    indexes(module).filter(move |index| index.unique || is_converted(&index.map))
+}
+
+/// The maps of `module` whose values have another version in the active module.
+fn converted_maps<'a>(view: &View, module: &'a Module) -> impl Iterator<Item = &'a Collection> {
     let active = view.registry().get(module.name());
-    indexes(module).filter(move |index| {
-        let is_its_map = |map: &&Collection| map.name == index.map && map.kind() == abi::Kind::Map;
-        let old = active.and_then(|active| declared(&active.module).find(is_its_map));
-        let maps = old.zip(declared(module).find(is_its_map));
-        index.unique || maps.is_some_and(|(old, new)| new.keeps_type && new.version != old.version)
+    let maps = |module| declared(module).filter(|map| map.kind() == abi::Kind::Map);
+    declared(module).filter(move |new| {
+        let mut old = active.into_iter().flat_map(|active| maps(&active.module));
+        new.kind() == abi::Kind::Map
+            && old.any(|old| old.name == new.name && old.version != new.version)
     })
 }
 

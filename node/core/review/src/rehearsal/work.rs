@@ -88,7 +88,7 @@ impl Rehearsal<'_> {
             let is_compared =
                 work.is_check && (self.is_unique(collection) || work.follows_conversion);
             if is_compared && work.repaired > 0 {
-                self.note_changed(collection);
+                self.review.note_changed(collection);
             }
             if work.failures > 0 {
                 return Ok(self.report_failure(name, &work)?);
@@ -114,7 +114,7 @@ impl Rehearsal<'_> {
         // After the last step of a check, only its report tells of repairs.
         let has_repaired = self.work(collection)?.is_some_and(|report| report.repaired > 0);
         if has_repaired && self.is_unique(collection) {
-            self.note_changed(collection);
+            self.review.note_changed(collection);
         }
         Ok(())
     }
@@ -215,12 +215,6 @@ impl Rehearsal<'_> {
                 "the repair of its indexes {needs}; a unique one takes no new keys until you raise \
                  max_bytes of the module"
             )),
-        }
-    }
-
-    fn note_changed(&mut self, index: &str) {
-        if !self.review.changed_indexes.iter().any(|changed| changed == index) {
-            self.review.changed_indexes.push(index.into());
         }
     }
 

@@ -24,7 +24,7 @@ impl Real<'_> {
     fn reject(&mut self, wasm: &[u8]) -> Review {
         let begun = self.begin(wasm).remembering(&[(PUT, "!")]);
         let mut review = self.compare(&begun.candidate);
-        let evidence = begun.listening.stop().with_calls(begun.remembered);
+        let evidence = begun.listening.stop().with_calls(begun.remembered, begun.rewinds);
         review.rehearse(&begun.candidate, evidence, &begun.bounds);
 
         let pb::Activate { name, expected_generation, hash, .. } = begun.candidate.activate;

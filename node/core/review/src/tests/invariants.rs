@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use balsa_engine::testing::append_section;
 use balsa_protocol::command::InvariantResult::{self, Fails, Passes, Unchecked, Unspecified};
 use balsa_protocol::command::TrialFindingKind::{
     InvariantByBoth, InvariantByCall, InvariantByMigration, InvariantFailedBefore,
@@ -12,8 +13,7 @@ use balsa_protocol::command::{self as pb, TrialVerdict, command::Kind};
 use balsa_sdk::abi;
 use prost::Message;
 
-use balsa_engine::testing::append_section;
-
+use super::lacks::WRITES_MUCH;
 use super::{PUT, Pot, Real, Report, with_pot};
 use crate::Stage;
 
@@ -100,6 +100,18 @@ fn calls_that_break_the_invariant_in_the_active_version_too_reject_nothing() {
             }
         });
     }
+}
+
+#[test]
+fn an_invariant_that_needs_its_long_migration_excuses_no_call() {
+    with_pot(checked(), |real| {
+        let check = format!("(if (i32.eqz (call $has (i32.const 109))) (then unreachable)) {NO_X}");
+        let migrate = format!("{SETS_M} {WRITES_MUCH}");
+        let candidate = Pot { call: BREAKS, check: &check, migrate: &migrate, ..Pot::default() };
+        for report in [real.recall(candidate, &[(PUT, "!")]), real.try_pot(candidate, &["!"])] {
+            assert_eq!(report.found()[0].0, InvariantByCall, "{report:?}");
+        }
+    });
 }
 
 #[test]

@@ -15,7 +15,7 @@ use super::work::{DECLARED, Plan};
 use super::{PUT, Pot, SPARE, TRAPS, keyed, rebuilt, text, with_module, with_pot, with_shop};
 
 /// Overwrites one row with 9 MB in all, so that the copy moves to a file before the next step.
-const WRITES_MUCH: &str = "(i32.store (i32.const 80000) (i32.const 150))
+pub(super) const WRITES_MUCH: &str = "(i32.store (i32.const 80000) (i32.const 150))
     (loop $again
       (call $put (i32.const 70000) (i32.const 2) (i32.const 0) (i32.const 60000))
       (i32.store (i32.const 80000) (i32.sub (i32.load (i32.const 80000)) (i32.const 1)))

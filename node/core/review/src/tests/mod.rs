@@ -27,7 +27,7 @@ use balsa_protocol::admin::TrialDetail;
 use balsa_protocol::command::{self as pb, TrialFindingKind, TrialVerdict, command::Kind};
 use prost::Message;
 
-use crate::{Bounds, Candidate, Listening, Review, ReviewedCopy};
+use crate::{Bounds, Candidate, Listening, Review, ReviewedCopy, Rewind};
 
 const PUT: &str = "pot.v1.Pot/Put";
 const GET: &str = "pot.v1.Pot/Get";
@@ -169,6 +169,7 @@ struct Begun {
     candidate: Candidate,
     listening: Listening,
     remembered: Vec<pb::Call>,
+    rewinds: Vec<Rewind>,
     bounds: Bounds,
 }
 
@@ -186,7 +187,7 @@ impl Real<'_> {
         let mut bounds = Bounds::new(Arc::new(|_, _| Ok(())), Some(self.machine.scratch_files()));
         // An endless invariant would take half a minute.
         bounds.invariant_fuel /= 1_000;
-        Begun { candidate, listening, remembered: Vec::new(), bounds }
+        Begun { candidate, listening, remembered: Vec::new(), rewinds: Vec::new(), bounds }
     }
 
     /// The review of a version on the entries of `traffic`.
@@ -223,7 +224,7 @@ impl Begun {
 
     fn run(self) -> (Review, Option<ReviewedCopy>) {
         let mut review = Review::new(&self.candidate);
-        let evidence = self.listening.stop().with_calls(self.remembered);
+        let evidence = self.listening.stop().with_calls(self.remembered, self.rewinds);
         let copy = review.rehearse(&self.candidate, evidence, &self.bounds);
         (review, copy)
     }

@@ -1,7 +1,11 @@
 //! On an idle cluster, both versions run the calls that the nodes remember, and the pending timers.
 
+use std::sync::{Arc, Mutex};
+
+use balsa_engine::storage::Txn;
 use balsa_engine::testing::harness::set_alarm;
 use balsa_engine::testing::{Tape, module_wasm};
+use balsa_engine::wasm::Module;
 use balsa_protocol::command::TrialFindingKind::{
     ExcusedTrap, InvariantByCall, NearFuelLimit, Trap,
 };
@@ -10,7 +14,8 @@ use balsa_protocol::limits::Replicated;
 
 use super::invariants::{BREAKS, checked};
 use super::work::{DECLARED, Plan};
-use super::{GET, PUT, Pot, SPARE, TRAPS, rebuilt, with_module, with_pot};
+use super::{Begun, GET, PUT, Pot, SPARE, TRAPS, rebuilt, with_module, with_pot};
+use crate::{Rewind, Rewinds};
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
@@ -65,6 +70,33 @@ fn a_method_whose_requests_only_get_errors_now_is_unchecked_but_must_not_trap() 
         real.recall(refuses, &calls).assert_harmless(&[&format!("all got an error now: {SPARE}")]);
         let report = real.recall(Pot { call: TRAPS, ..Pot::default() }, &calls);
         assert_eq!(report.found(), [(Trap, SPARE, 0)]);
+    });
+}
+
+#[test]
+fn a_command_that_succeeds_only_once_is_tried_on_its_earlier_rows() {
+    const ONCE: &str = "(if (call $has (i32.const 33)) (then (return (i32.const 6))))";
+    with_pot(Pot { call: ONCE, ..Pot::default() }, |real| {
+        let rewinds = Arc::new(Mutex::new(Rewinds::default()));
+        let observer = rewinds.clone();
+        real.machine.observe_calls(Arc::new(move |call: &pb::Call, module: &Module, txn: &Txn| {
+            observer.lock().unwrap().offer(call, module, txn);
+        }));
+        real.put("!odd");
+
+        let review = |candidate: Pot<'_>| {
+            let rewinds = Rewind::all_of(rewinds.lock().unwrap().select(|_| true));
+            let begun = real.begin(&candidate.wasm("0.2.0")).remembering(&[(PUT, "!odd")]);
+            Begun { rewinds, ..begun }.finish()
+        };
+        let faulty = Pot { call: &format!("{ONCE} {TRAPS}"), ..Pot::default() };
+        let report = review(faulty);
+        assert_eq!(report.found(), [(Trap, PUT, 0)]);
+        assert_eq!(report.details[0].request, r#"{"text":"!odd"}"#);
+
+        review(Pot { call: ONCE, ..Pot::default() }).assert_harmless(&[]);
+        let migrating = Pot { migrate: "(call $set (i32.const 109))", ..faulty };
+        review(migrating).assert_harmless(&[&format!("all got an error now: {PUT}")]);
     });
 }
 

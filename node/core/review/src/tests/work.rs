@@ -17,8 +17,10 @@ pub(super) const DECLARED: &str = "balsa-sdk-declared";
 /// Seats from 0 to here, each with ten times its number as its code. An activation itself looks
 /// only at the first and the last few.
 const SEATS: u32 = 300;
-/// The conversion takes this off a code, and fails for a code that has it twice.
-const MILLION: u32 = 1_000_000;
+/// The conversion changes the first code to that of seat 140, and the second one to the free 1,505.
+const BECOMES_DUPLICATE: u32 = 1_401;
+const BECOMES_OTHER: u32 = 1_506;
+const UNCONVERTIBLE: u32 = 1_509;
 
 /// A seat with its code, or an import of seats.
 #[derive(Message)]
@@ -114,28 +116,28 @@ fn a_conversion_that_changes_no_key_lets_the_index_serve() {
 #[test]
 fn a_conversion_that_fails_for_one_row_rejects_the_version_and_names_the_row_only_in_the_details() {
     with_seats(|real| {
-        real.seat(150, 2 * MILLION + 1_505);
+        real.seat(150, UNCONVERTIBLE);
         let report = real.begin(&converted()).finish();
 
         assert_eq!(report.found()[0], (BackgroundWork, "seats", real.view().index()));
         let message = &report.details[0].message;
         assert!(
-            message.starts_with("at row 150 of `seats`: ") && message.contains("too long"),
+            message.starts_with("at row 150 of `seats`: ") && message.contains("unlucky"),
             "{message}"
         );
-        assert!(!format!("{:?}", report.trial).contains("too long"));
+        assert!(!format!("{:?}", report.trial).contains("unlucky"));
     });
 }
 
 #[test]
 fn a_conversion_that_makes_two_unique_keys_equal_rejects_the_version() {
     with_seats(|real| {
-        real.seat(150, MILLION + 1_400);
+        real.seat(150, BECOMES_DUPLICATE);
         let report = real.begin(&converted()).finish();
         assert_eq!(report.found(), [(BackgroundWork, "by-code", real.view().index())]);
         assert_eq!(report.details[0].message, "the entries 140 and 150 both have the key 1400");
 
-        real.seat(150, MILLION + 1_505);
+        real.seat(150, BECOMES_OTHER);
         let (review, _) = real.begin(&converted()).run();
         assert_eq!((review.rejection(), review.changed_indexes), (None, vec!["by-code".into()]));
     });
@@ -153,9 +155,11 @@ fn an_index_that_is_built_anew_must_have_no_duplicate() {
 #[test]
 fn work_that_stops_in_the_active_version_too_rejects_nothing() {
     with_seats(|real| {
-        real.seat(150, 2 * MILLION);
+        real.seat(150, UNCONVERTIBLE);
         real.activate(DECLARED, &converted(), None);
-        (0..5).for_each(|_| drop(real.enter(alarm(DECLARED))));
+        while real.view().is_due(DECLARED) {
+            real.enter(alarm(DECLARED));
+        }
 
         let report = real.begin(&rebuilt(converted())).finish();
         assert_eq!((report.found(), report.warned()[0]), (vec![], BackgroundWork));
@@ -169,7 +173,7 @@ fn work_that_stops_in_the_active_version_too_rejects_nothing() {
 #[test]
 fn an_operator_can_accept_such_work_or_skip_it() {
     with_seats(|real| {
-        real.seat(150, MILLION + 1_400);
+        real.seat(150, BECOMES_DUPLICATE);
         let mut accepting = real.begin(&converted());
         let id = format!("trial:{}", accepting.candidate.module.hash().short());
         accepting.candidate.allowed = Allowed { all: false, ids: vec![id.clone()] };
@@ -220,7 +224,7 @@ fn late_rows_with_the_same_keys_change_nothing() {
 fn a_late_row_with_another_key_keeps_the_index_from_taking_that_key_again() {
     with_seats(|real| {
         let candidate = real.begin(&converted()).candidate;
-        let review = real.review_with_late(&[&[(9, 95)], &[(150, MILLION + 1_505)]]);
+        let review = real.review_with_late(&[&[(9, 95)], &[(150, BECOMES_OTHER)]]);
         assert_eq!(
             (review.rejection(), &review.changed_indexes[..]),
             (None, &["by-code".to_owned()][..])
@@ -240,9 +244,9 @@ fn a_late_row_with_another_key_keeps_the_index_from_taking_that_key_again() {
 #[test]
 fn a_late_row_that_is_a_duplicate_or_cannot_be_converted_rejects_the_version() {
     for (late, message) in [
-        (&[(150, MILLION + 1_400)][..], "the entries 140 and 150 both have the key 1400"),
-        (&[(700, 7), (800, MILLION + 7)], "the entries 700 and 800 both have the key 7"),
-        (&[(149, 1_495), (150, 2 * MILLION), (151, 1_515)], "at row 150 of `seats`"),
+        (&[(150, BECOMES_DUPLICATE)][..], "the entries 140 and 150 both have the key 1400"),
+        (&[(700, 5), (800, 6)], "the entries 700 and 800 both have the key 5"),
+        (&[(149, 1_495), (150, UNCONVERTIBLE), (151, 1_515)], "at row 150 of `seats`"),
     ] {
         with_seats(|real| {
             let report = Report::of(&real.review_with_late(&[late]));
@@ -250,4 +254,30 @@ fn a_late_row_that_is_a_duplicate_or_cannot_be_converted_rejects_the_version() {
             assert!(report.details[0].message.starts_with(message), "{report:?}");
         });
     }
+}
+
+#[test]
+fn a_late_row_must_be_convertible_also_if_no_index_reads_it() {
+    with_seats(|real| {
+        // So the index waits for its check on the real state, and needs no look at late rows.
+        real.seat(100, BECOMES_OTHER);
+        assert_eq!(real.review_with_late(&[&[(150, 1_515)]]).rejection(), None);
+
+        let report = Report::of(&real.review_with_late(&[&[(149, 1_495), (150, UNCONVERTIBLE)]]));
+        assert_eq!(report.found()[0].1, "seats");
+        assert!(report.details[0].message.starts_with("at row 150 of `seats`"), "{report:?}");
+    });
+}
+
+#[test]
+fn a_unique_index_whose_late_rows_are_unchecked_waits_for_its_check() {
+    with_seats(|real| {
+        let (mut review, copy) = real.begin(&converted()).run();
+        real.seat(150, BECOMES_OTHER);
+        let out_of_time: Watcher = Arc::new(|_, _| Err("no time".into()));
+        copy.unwrap().late_rows.unwrap().check(&mut review, &out_of_time);
+
+        Report::of(&review).assert_harmless(&["rows written during the review: no time"]);
+        assert_eq!(review.changed_indexes, ["by-code"]);
+    });
 }

@@ -213,12 +213,16 @@ impl Trial<'_> {
         let Ok(after) = self.run_active(&fork, part, entries, active) else { return Ok(false) };
 
         // Only an invariant that has held tells what the calls have done. The newest real state has
-        // run the entries already, and nothing is known of the state before them.
-        let is_exact = self.rehearsed.start.is_some();
+        // run the entries already, so there the old invariant counts as having held. The new one
+        // does not: it may fail only because the real rows lack its migration.
+        let is_newest = self.rehearsed.start.is_none();
         let can_read = invariant::sees_all_rows(&new.module, &old.module)?;
-        let rules = [can_read.then_some(new), old.module.has_invariant().then_some(old)];
-        for rule in rules.into_iter().flatten() {
-            if !is_exact || self.judge(rule, &before, None)? == Verdict::Holds {
+        let rules = [
+            can_read.then_some((new, false)),
+            old.module.has_invariant().then_some((old, is_newest)),
+        ];
+        for (rule, has_held) in rules.into_iter().flatten() {
+            if has_held || self.judge(rule, &before, None)? == Verdict::Holds {
                 return Ok(self.judge(rule, &after, None)?.is_broken());
             }
         }

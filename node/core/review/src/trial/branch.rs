@@ -10,6 +10,7 @@ use balsa_engine::wasm::HostFault;
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::raft::Entry;
 
+use crate::Rewind;
 use crate::rehearsal::Unfinished;
 use crate::replay::{self, EffectNumbers};
 
@@ -129,6 +130,11 @@ impl Branch {
         let entry = Entry { term: last.term, index: last.index + 1, payload: None };
         drop(view);
         self.apply(Some(replay::entry_with(&entry, &command)))
+    }
+
+    /// Puts back the rows that a command has changed. The steps cannot be repeated afterwards.
+    pub(super) fn rewind(&mut self, rewind: &Rewind) -> Result<(), HostFault> {
+        self.fork.put_rows(rewind.rows())
     }
 
     /// Notes what the candidate has run in the last step.

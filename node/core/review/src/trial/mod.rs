@@ -7,8 +7,9 @@
 //! ```
 //!
 //! The entries find the state that their clients saw, but cover only a few seconds. Remembered
-//! calls cover each method, but find a later state. The invariant runs before the calls, and at the
-//! end of each part.
+//! calls cover each method, but find a later state, so commands that fail there are also tried on
+//! [their earlier rows](crate::Rewinds). The invariant runs before the calls, and at the end of each
+//! of the two lines.
 //!
 //! | file | |
 //! |---|---|
@@ -79,6 +80,7 @@ impl Trial<'_> {
         let tried = self.comparer(&mut remembered, active, review).try_remembered(self);
         note_end(tried, "the remembered requests", review);
         let calls_end = remembered.mark();
+        note_end(self.try_rewinds(active, review), "the commands on their earlier rows", review);
 
         let tried = self.comparer(&mut remembered, active, review).try_timers(self.bounds);
         note_end(tried, "the pending timers", review);

@@ -17,7 +17,7 @@ use super::{TRAPS_ENOUGH, Trial, query};
 use crate::rehearsal::Unfinished;
 use crate::replay::{self, TIMER, outcome};
 use crate::score::Gap;
-use crate::{Bounds, Candidate, Stage};
+use crate::{Bounds, Candidate, Review, Rewind, Stage};
 
 /// A method's further requests are left out after this much fuel, which is about two seconds.
 const METHOD_FUEL: u64 = 4_000_000_000;
@@ -37,11 +37,31 @@ pub(crate) struct ActiveResponses {
     pub(super) has_clients: bool,
     /// The commands, and then the queries, each with its response.
     calls: Vec<(Call, End)>,
+    /// Commands that have succeeded on their earlier rows, each with its response.
+    rewinds: Vec<(Rewind, End)>,
     /// How many calls were left out, and why the calls or the timers have ended early.
     gaps: Vec<Gap>,
     unfinished: Option<String>,
     pub(super) has_failing_timer: bool,
     has_trapping_timer: bool,
+}
+
+/// What the remembered calls of one method have used.
+#[derive(Default)]
+struct Spent {
+    calls: u64,
+    fuel: u64,
+}
+
+impl Spent {
+    fn add(&mut self, end: &End) {
+        self.calls += 1;
+        self.fuel += end.fuel;
+    }
+
+    fn is_enough(&self) -> bool {
+        self.calls >= METHOD_CALLS_MIN && self.fuel >= METHOD_FUEL
+    }
 }
 
 impl ActiveResponses {
@@ -50,6 +70,7 @@ impl ActiveResponses {
         real: &Reader,
         start: &View,
         calls: Option<Vec<Call>>,
+        rewinds: Vec<Rewind>,
         bounds: &Bounds,
     ) -> Self {
         let active = start.registry().get(candidate.name()).expect("a trial has an active version");
@@ -58,6 +79,7 @@ impl ActiveResponses {
             registry: start.registry().clone(),
             has_clients: calls.is_some(),
             calls: Vec::new(),
+            rewinds: Vec::new(),
             gaps: Vec::new(),
             unfinished: None,
             has_failing_timer: false,
@@ -70,6 +92,7 @@ impl ActiveResponses {
                 || candidate.module.method(&call.method).is_some()
         });
         let ran = responses.run(real, start, calls, bounds);
+        let ran = ran.and_then(|()| responses.run_rewinds(start, rewinds, bounds));
         responses.unfinished = ran.err().map(|Unfinished(why)| why);
         responses
     }
@@ -85,11 +108,11 @@ impl ActiveResponses {
         // So the queries also read what the commands of their version have written.
         calls.sort_by_key(|call| self.kind_of(call) == Some(MethodKind::Query));
 
-        let mut branch = self.branch_on(start)?;
-        let mut spent: BTreeMap<String, (u64, u64)> = BTreeMap::new();
+        let mut branch = Branch::of_own_entries(&self.fork_of(start)?)?;
+        let mut spent: BTreeMap<String, Spent> = BTreeMap::new();
         for call in calls {
-            let (count, fuel) = spent.entry(call.method.clone()).or_default();
-            if *count >= METHOD_CALLS_MIN && *fuel >= METHOD_FUEL {
+            let spent = spent.entry(call.method.clone()).or_default();
+            if spent.is_enough() {
                 self.gaps.push(Gap::Costly);
                 continue;
             }
@@ -100,8 +123,7 @@ impl ActiveResponses {
                 self.gaps.push(Gap::Limit);
                 continue;
             };
-            *count += 1;
-            *fuel += end.fuel;
+            spent.add(&end);
             self.calls.push((call, End { detail: None, ..end.shortened() }));
         }
 
@@ -113,11 +135,44 @@ impl ActiveResponses {
         })
     }
 
+    /// Only for methods that have responded with an error on today's rows. Each command gets its own
+    /// copy, on which the other rows are still those of today.
+    fn run_rewinds(
+        &mut self,
+        start: &View,
+        rewinds: Vec<Rewind>,
+        bounds: &Bounds,
+    ) -> Result<(), Unfinished> {
+        let failed = self.calls.iter().filter(|(_, end)| matches!(end.outcome, Outcome::Status(_)));
+        let mut spent: BTreeMap<_, _> =
+            failed.map(|(call, _)| (call.method.clone(), Spent::default())).collect();
+
+        let fork = self.fork_of(start)?;
+        for rewind in rewinds {
+            let served = self.registry.resolve(&rewind.call.method);
+            let fits = served.is_some_and(|(_, active, _)| rewind.fits(&active.module));
+            let spent = spent.get_mut(&rewind.call.method);
+            let Some(spent) = spent.filter(|spent| fits && !spent.is_enough()) else { continue };
+            (bounds.watcher)(Stage::Calling(0), false).map_err(Unfinished)?;
+
+            let mut branch = Branch::of_own_entries(&fork)?;
+            branch.rewind(&rewind)?;
+            let Some(end) = End::of_reply(&run_command(&rewind.call, &mut branch)?) else {
+                continue;
+            };
+            spent.add(&end);
+            if matches!(end.outcome, Outcome::Ok(_)) {
+                self.rewinds.push((rewind, end.shortened()));
+            }
+        }
+        Ok(())
+    }
+
     /// A new copy of `view`, on which the active version serves.
-    fn branch_on(&self, view: &View) -> Result<Branch, HostFault> {
+    fn fork_of(&self, view: &View) -> Result<Fork, HostFault> {
         let fork = Fork::of(view, &self.module, false, None)?;
         fork.cap_calls();
-        Branch::of_own_entries(&fork)
+        Ok(fork)
     }
 
     /// Runs the commands again on `branch`, and perhaps the timers.
@@ -170,40 +225,64 @@ impl ActiveResponses {
     }
 }
 
+impl Trial<'_> {
+    /// Not after a migration, since the earlier rows would lack what it has done.
+    pub(super) fn try_rewinds(
+        &self,
+        active: &ActiveResponses,
+        review: &mut Review,
+    ) -> Result<(), Unfinished> {
+        if self.rehearsed.has_changed_rows {
+            return Ok(());
+        }
+        for (rewind, real) in &active.rewinds {
+            let mut branch = Branch::of_own_entries(&self.rehearsed.fork)?;
+            branch.rewind(rewind)?;
+            self.comparer(&mut branch, active, review).try_call(&rewind.call, real, self)?;
+        }
+        Ok(())
+    }
+}
+
 impl Comparer<'_> {
     pub(super) fn try_remembered(&mut self, trial: &Trial<'_>) -> Result<(), Unfinished> {
         let active = self.active;
         active.gaps.iter().for_each(|gap| self.review.score.note(*gap));
 
         for (call, real) in &active.calls {
-            let has_run = !matches!(real.outcome, Outcome::Refused(_));
-            let Some(module) = self.owner(&call.method).filter(|_| has_run) else { continue };
-            if self.review.score.traps_of(&call.method) >= TRAPS_ENOUGH {
-                continue;
-            }
-            self.watch(trial.bounds)?;
-
-            let mut call = call.clone();
-            let view = self.branch.view();
-            let lacks_metadata =
-                replay::adapt_metadata(&call.method, &mut call.metadata, &active.registry, &view);
-            drop(view);
-            let Some(copy) = active.run_call(&call, self.branch, trial.real)? else {
-                self.review.score.note(Gap::Limit);
-                continue;
-            };
-            self.compare(&Pair {
-                module: &module,
-                method: &call.method,
-                index: 0,
-                request: Some(&call.request),
-                real,
-                copy: &copy.shortened(),
-                doubt: lacks_metadata.then_some(Gap::Metadata),
-                is_logged: active.kind_of(&call) == Some(MethodKind::Command),
-            });
+            self.try_call(call, real, trial)?;
         }
         active.unfinished.clone().map_or(Ok(()), |why| Err(Unfinished(why)))
+    }
+
+    /// `real` is the active version's response to `call`.
+    fn try_call(&mut self, call: &Call, real: &End, trial: &Trial<'_>) -> Result<(), Unfinished> {
+        let active = self.active;
+        let has_run = !matches!(real.outcome, Outcome::Refused(_));
+        let is_needed = has_run && self.review.score.traps_of(&call.method) < TRAPS_ENOUGH;
+        let Some(module) = self.owner(&call.method).filter(|_| is_needed) else { return Ok(()) };
+        self.watch(trial.bounds)?;
+
+        let mut call = call.clone();
+        let view = self.branch.view();
+        let lacks_metadata =
+            replay::adapt_metadata(&call.method, &mut call.metadata, &active.registry, &view);
+        drop(view);
+        let Some(copy) = active.run_call(&call, self.branch, trial.real)? else {
+            self.review.score.note(Gap::Limit);
+            return Ok(());
+        };
+        self.compare(&Pair {
+            module: &module,
+            method: &call.method,
+            index: 0,
+            request: Some(&call.request),
+            real,
+            copy: &copy.shortened(),
+            doubt: lacks_metadata.then_some(Gap::Metadata),
+            is_logged: active.kind_of(&call) == Some(MethodKind::Command),
+        });
+        Ok(())
     }
 
     /// The versions need not have the same timers, so only their failures are compared.

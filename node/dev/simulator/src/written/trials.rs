@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use balsa_protocol::admin::{ModulePushRequest, Rollback, StageKind};
+use balsa_protocol::admin::{ModulePushRequest, ModuleRetryRequest, Rollback, StageKind};
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::command::{Activation, TrialVerdict};
 use balsa_protocol::ids::ModuleHash;
@@ -126,7 +126,7 @@ async fn a_trial_of_a_leader_that_is_cut_off_decides_nothing() -> Rc<World> {
     world
 }
 
-/// An activation makes the leader decide a refused entry of the files again.
+/// Only an operator's retry has the rejected file decided again, and that finds the trap again.
 async fn a_rejection_outlasts_a_push_in_a_quiet_moment() -> Rc<World> {
     let world = World::serving(Scenario::plain(3)).await;
     let [leader, follower, _] = world.roles();
@@ -138,11 +138,16 @@ async fn a_rejection_outlasts_a_push_in_a_quiet_moment() -> Rc<World> {
     sleep(2 * SECOND).await;
     let (_, time) = push(follower, of_version(3)).await;
     assert!(time < SECOND / 2, "a trial without calls has taken {time:?}");
+    sleep(3 * SECOND).await;
+    assert_eq!(decisions(leader, 2).await.len(), 1);
 
+    let retry = ModuleRetryRequest { name: "books".into(), without: Vec::new() };
+    let operator = World::client_of([leader], PEER_PORT, RECOVERY);
+    operator.module_retry(&retry).await.expect("the leader takes it");
     let is_decided_again = async || decisions(leader, 2).await.len() == 2;
     world.within(RECOVERY, "the files are decided again", is_decided_again).await;
-    let rows = decisions(leader, 2).await;
-    assert_eq!((&rows[1].outcome, &rows[1].trial), (&rows[0].outcome, &rows[0].trial));
+    let again = decisions(leader, 2).await.remove(1).trial.expect("it was reviewed");
+    assert_eq!(again.verdict(), TrialVerdict::Rejected);
 
     deliver(&world, 4, false);
     world

@@ -34,6 +34,7 @@ async fn a_version_in_rust_that_fails_for_one_request_in_fifty_is_rejected() {
     })
     .await;
     a_rejection_outlasts_a_quiet_moment(rig, &faulty).await;
+    an_idle_cluster_rejects_under_a_new_leader(rig, &sound).await;
     rig.under_load(the_corrected_version_passes(rig, &corrected)).await;
     no_trial_has_left_a_trace(rig).await;
 
@@ -96,7 +97,11 @@ fn assert_rejected<'a>(
     let finding = &trial.findings[0];
     assert_eq!(finding.kind(), kind, "{row:?}");
     assert!(finding.method.ends_with(method), "{row:?}");
-    assert!(reason.contains(method) && reason.contains(&finding.index.to_string()), "{reason}");
+    let place = match finding.index {
+        0 => "remembered".into(),
+        index => index.to_string(),
+    };
+    assert!(reason.contains(method) && reason.contains(&place), "{reason}");
     finding
 }
 
@@ -171,6 +176,29 @@ async fn a_rejection_outlasts_a_quiet_moment(rig: &Rig, faulty: &[u8]) {
     rig.run("deployer", "module retry till", 0).await;
     let retried = decided(&rig.cluster, "till", faulty, pushed.index).await;
     assert_eq!((retried.outcome, retried.trial), (pushed.outcome, pushed.trial));
+}
+
+/// No client calls, so the nodes have only the requests that they remember.
+async fn an_idle_cluster_rejects_under_a_new_leader(rig: &Rig, sound: &[u8]) {
+    let follower = &rig.cluster.nodes[rig.cluster.follower().await].name;
+    rig.run("owner", &format!("member transfer-leader {follower}"), 0).await;
+
+    for (name, kind, method) in [
+        ("adds", TrialFindingKind::Trap, "Till/Add"),
+        ("gets", TrialFindingKind::Trap, "Till/Get"),
+        ("rule", TrialFindingKind::InvariantByCall, "Till/Add"),
+    ] {
+        let faulty = salted(&variant(sound, name), "at night");
+        fs::write(rig.cluster.dir().join("next.wasm"), &faulty).unwrap();
+        for (operator, sees_data) in [("deployer", false), ("owner", true)] {
+            let checked = rig.run(operator, "module check next.wasm --against-cluster", 1).await;
+            assert!(checked.contains("review failed") && checked.contains(method), "{checked}");
+            assert_eq!(checked.contains(UNLUCKY), sees_data, "{checked}");
+        }
+
+        let (_, row) = rig.push(&faulty, "", 5).await;
+        assert_eq!(assert_rejected(&row, kind, method).index, 0);
+    }
 }
 
 async fn the_corrected_version_passes(rig: &Rig, corrected: &[u8]) {

@@ -314,6 +314,7 @@ fn work(work: &Work) -> Value {
     brief(json!({
         "phase": format!("{:?}", work.phase()).to_lowercase(),
         "after": STANDARD.encode(&work.after), "rows": work.rows.to_string(),
+        "end": STANDARD.encode(&work.end),
         "timeMs": work.time_ms.to_string(), "progressMs": work.progress_ms.to_string(),
         "step": work.step, "failures": work.failures, "error": work.error,
         "isCheck": work.is_check, "repaired": work.repaired,

@@ -161,6 +161,11 @@ fn the_total_of_a_phase_is_its_rows_so_far_and_those_after_its_cursor() {
         ("owners", work(Phase::Verify, "owners"), "index 7/27"),
         ("totals", work(Phase::Sweep, "totals"), "copy 7/17"),
         ("totals", work(Phase::Fill, "seats"), "copy 7/97"),
+        (
+            "totals",
+            Work { end: stored("seats", &50_u16).into(), ..work(Phase::Fill, "seats") },
+            "copy 7/47",
+        ),
         ("seats", work(Phase::Rewrite, "seats"), "rewrite 7/97"),
         ("seats", work(Phase::Delete, "seats"), "delete 7/97"),
         ("seats", Work { phase: Phase::Delete.into(), ..Work::default() }, "delete"),

@@ -174,8 +174,8 @@ impl Change {
         let (mut reviewed, seen) = memo.last.take().expect("the version was reviewed");
         let reviews = self.modules.checks.reviews();
         let goes_on = |reviewed: &Reviewed| {
-            let has_indexes = reviewed.late_rows.as_ref().is_some_and(|rows| !rows.is_over());
-            has_indexes && reviewed.review.rejection().is_none()
+            let has_rows = reviewed.late_rows.as_ref().is_some_and(|rows| !rows.is_over());
+            has_rows && reviewed.review.rejection().is_none()
         };
 
         for round in 0..ROUNDS_MAX {

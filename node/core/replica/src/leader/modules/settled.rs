@@ -3,8 +3,9 @@
 //! A module's *settled* code is that of its file in the last entry that was accepted. While the
 //! file has this code, a change of the entry applies to whichever code is active.
 //!
-//! A file is *overruled* if an operator has pushed or rolled back while the file's code was rejected
-//! or under review. While the file has this code, each change of the entry is refused.
+//! A file is *overruled* if an operator has pushed while the file's code was under review, or has
+//! pushed or rolled back after its rejection. While the file has this code, each change of the entry
+//! is refused.
 
 use balsa_protocol::admin::ModuleSpec;
 use balsa_protocol::command::activation::Outcome;

@@ -297,11 +297,11 @@ async fn a_trial_shows_the_value_of_a_setting_only_to_those_who_see_it_in_the_hi
 }
 
 #[tokio::test]
-async fn a_trial_gets_half_of_a_short_deadline_unless_the_push_names_a_time() {
+async fn a_review_gets_half_of_the_deadline_unless_the_push_names_a_time() {
     let (addr, fake) = peers_port(Policy::default(), Access::default()).await;
     fake.open();
     for (timeout, rehearsal_ms, expected) in
-        [("18S", None, Some(9_000)), ("20S", None, None), ("18S", Some(7), Some(7))]
+        [("18S", None, Some(9_000)), ("20M", None, Some(600_000)), ("18S", Some(7), Some(7))]
     {
         let wasm = balsa_engine::testing::tape("Tape", "").into();
         let push = ModulePushRequest { wasm, rehearsal_ms, ..Default::default() }.encode_to_vec();
