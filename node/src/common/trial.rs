@@ -205,14 +205,15 @@ fn detail(detail: &TrialDetail) -> Vec<String> {
 }
 
 /// How to activate a rejected version nevertheless.
-fn remedies(row: &Activation, trial: &Trial) -> [String; 3] {
+fn remedies(row: &Activation, trial: &Trial) -> [String; 4] {
     let id = format!("trial:{}", short(&row.hash));
     let outlook = match trial.findings.iter().any(|finding| is_of_a_call(finding.kind())) {
-        true => "This code stays rejected.",
+        true => "The trial failed, so this code stays rejected.",
         false => "Correct the code or the rows, and deploy again.",
     };
     [
-        format!("{outlook} To activate it anyway, use a flag of push or a setting in [[module]]:"),
+        outlook.into(),
+        "To activate it anyway, use a flag of push or a setting in [[module]]:".into(),
         format!("  accept these findings:  --allow {id}  or  allow = [\"{id}\"]"),
         "  skip the trial:         --skip-trial  or  skip_trial = true".into(),
     ]

@@ -246,18 +246,20 @@ fn majority<T, K: Ord>(
     votes.find(|vote| *counts.entry(key(vote)).and_modify(|n| *n += 1).or_insert(1) > voters / 2)
 }
 
-/// The code in the file of `spec`, if that entry was accepted and other code serves nevertheless.
+/// The code in the file of `spec`, if that entry is decided, and an operator's code serves in its
+/// place. That of a rejected entry counts only if the operator has acted since.
 pub(crate) fn unused_code(
     spec: &ModuleSpec,
     last: &Decided,
     active: &ActiveModule,
 ) -> Option<ModuleHash> {
-    let is_accepted = !last.refused && last.spec_hash.starts_with(&spec.spec_hash);
+    let is_passed_over = last.spec_hash.starts_with(&spec.spec_hash)
+        && (!last.refused || active.generation > last.index);
     let code = match spec.sha256.is_empty() {
         true => ModuleHash::try_from(&spec.hash[..]).ok(),
         false => urls::code_of(spec, last),
     };
-    code.filter(|code| is_accepted && active.hash != code.0[..])
+    code.filter(|code| is_passed_over && active.hash != code.0[..])
 }
 
 #[cfg(test)]

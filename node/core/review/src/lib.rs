@@ -50,4 +50,5 @@ pub use self::rehearsal::{Figures, LateRows, compares_indexes};
 pub use self::review::Review;
 pub use self::rewind::{Rewind, Rewinds};
 pub use self::sample::{Sample, Selection, merge_samples};
+pub use self::score::is_login;
 pub use self::steps::ReviewedCopy;

@@ -1,7 +1,7 @@
 //! Recent commands with the rows that they have changed, as those were before.
 //!
 //! Many commands succeed only once: an order that has shipped cannot ship again. On today's rows,
-//! such a remembered command ends with an error before it reaches most of its code. So a review also
+//! such a remembered command ends early, with an error or without a write. So a review also
 //! tries the command on its earlier rows. Those are users' data, and stay in this node's memory.
 
 use std::collections::HashMap;
@@ -74,6 +74,12 @@ impl Rewinds {
         self.sample.offer(&call.method, Caller::of(call), &kept.encode_to_vec());
     }
 
+    /// Forgets the commands of the methods that are no longer served.
+    pub fn retain(&mut self, is_served: impl Fn(&str) -> bool) {
+        self.rested_at.retain(|method, _| is_served(method));
+        self.sample.retain(is_served);
+    }
+
     /// Give the result to [`Rewind::all_of`].
     pub fn select(&self, is_wanted: impl Fn(&str) -> bool) -> Selection {
         self.sample.select(is_wanted, false)
@@ -116,6 +122,9 @@ impl Rewind {
 }
 
 /// Changes with the collections and the migrations that a module declares.
-fn schema_of(module: &Module) -> u64 {
-    module.declaration().map_or(0, |declaration| xxh3_64(&declaration.encode_to_vec()))
+pub(crate) fn schema_of(module: &Module) -> u64 {
+    let Some(declaration) = module.declaration() else { return 0 };
+    let collections = declaration.collections.iter().flat_map(Message::encode_to_vec);
+    let migrations = declaration.migrations.iter().flat_map(|name| name.bytes());
+    xxh3_64(&collections.chain(migrations).collect::<Vec<_>>())
 }

@@ -86,6 +86,9 @@ impl Sample {
             && let Some(largest) = self.methods.values_mut().max_by_key(|requests| requests.bytes)
         {
             self.bytes -= largest.forget_oldest();
+            if largest.oldest_first.is_empty() {
+                self.methods.retain(|_, requests| !requests.oldest_first.is_empty());
+            }
         }
     }
 

@@ -258,7 +258,7 @@ impl Score {
 }
 
 /// The node answers a login, so the module never gets such a call.
-fn is_login(method: &Method) -> bool {
+pub fn is_login(method: &Method) -> bool {
     let options = method.descriptor.options();
     let own = options.extensions().find(|(option, _)| option.full_name() == "balsa_v1.method");
     own.and_then(|(_, own)| own.as_message()?.get_field_by_name("login")?.as_bool()) == Some(true)

@@ -70,7 +70,7 @@ pub(super) enum Command {
     },
     /// Show the review of the last new version; exit code 1 if there is none
     Trial { name: String },
-    /// Deploy the version in the files again, if it was rejected, waits for a node, or was replaced
+    /// Deploy the version in the files again, if it was rejected or replaced, or waits
     Retry {
         /// Only this module, also if its file was accepted before a push or a rollback
         #[arg(default_value = "")]

@@ -528,8 +528,10 @@ fn a_dry_run_counts_the_effects_of_a_timer_that_is_due() {
     install("a", &wasm, 0).for_each(|kind| recorder.log(kind));
     recorder.log(Kind::SetPolicy(pb::SetPolicy { policy }));
     recorder.log(Kind::Call(pb::Call { method, request, ..Default::default() }));
+    let mut next = wasm.clone();
+    balsa_engine::testing::append_section(&mut next, "build", b"2");
     let ran =
-        on(&recorder.back_up(), "module dry-run a.wasm --backup @").file("a.wasm", &wasm).run();
+        on(&recorder.back_up(), "module dry-run a.wasm --backup @").file("a.wasm", &next).run();
     assert!(ran.text().contains("effects for t: 1, not sent"), "{} {}", ran.text(), ran.err);
 }
 

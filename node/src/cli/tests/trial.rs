@@ -116,7 +116,7 @@ fn a_push_skips_the_trial_only_when_asked() {
 }
 
 #[test]
-fn a_trial_that_passes_adds_one_line_to_a_push_and_none_on_an_idle_cluster() {
+fn a_review_without_findings_adds_one_line_to_a_push() {
     let result = "kvstore 0.1.0 abababababab: activated, at index 100\n";
     let ran = push(&cluster(passed(), None), &[]).exits(Exit::Ok);
     assert_eq!(ran.text(), result);
@@ -128,7 +128,7 @@ fn a_trial_that_passes_adds_one_line_to_a_push_and_none_on_an_idle_cluster() {
         ..Trial::default()
     };
     let ran = push(&cluster(Activation { trial: Some(idle), ..passed() }, None), &[]);
-    assert_eq!((ran.text(), &*ran.err), (result, ""));
+    assert_eq!((ran.text(), &*ran.err), (result, "review had nothing to try\n"));
 }
 
 #[test]
@@ -140,7 +140,6 @@ fn the_report_has_all_figures_and_users_text_cannot_control_the_terminal() {
     review failed: 50 calls, 1 answered differently, 1 trapped, fuel +12 %
     METHOD        EQUAL  DIFFERENT  NEW ERRORS  TRAPPED  FUEL
     kv.Store/Put  48     1          0           1        +12 %
-    no calls to try: kv.Store/Get
     invariant: passes before the calls, unchecked after them
     unchecked: the invariant ran out of time
 
@@ -154,7 +153,8 @@ fn the_report_has_all_figures_and_users_text_cannot_control_the_terminal() {
         0: put
         1: balsa_call
 
-    This code stays rejected. To activate it anyway, use a flag of push or a setting in [[module]]:
+    The trial failed, so this code stays rejected.
+    To activate it anyway, use a flag of push or a setting in [[module]]:
       accept these findings:  --allow trial:bcbcbcbcbcbc  or  allow = ["trial:bcbcbcbcbcbc"]
       skip the trial:         --skip-trial  or  skip_trial = true
     "#);
@@ -270,7 +270,7 @@ fn a_push_keeps_its_result_and_says_why_it_has_no_details() {
 fn a_module_without_a_trial_is_exit_code_1() {
     let cluster = cluster(passed(), Some(ModuleTrialResponse::default()));
     let ran = Shell::on(&cluster, &["module", "trial", "kvstor"]).run().exits(Exit::No);
-    assert!(ran.err.starts_with("no trial of kvstor is known"), "{}", ran.err);
+    assert!(ran.err.starts_with("no review of kvstor is known"), "{}", ran.err);
     assert!(ran.err.contains("did you mean kvstore?"), "{}", ran.err);
 }
 

@@ -328,8 +328,11 @@ async fn a_module_passes_a_dry_run_and_a_push_and_is_in_the_history() {
     assert!(said.contains("activated in place of"), "{said}");
     assert_eq!(cluster.balsa(&["get", "fruit"]).await.ends(0), "plum", "the state stays");
     let history = cluster.balsa(&["module", "history"]).await.ends(0);
-    assert_eq!(history.lines().count(), 3, "{history}");
-    assert!(history.lines().last().unwrap().contains("pushed by "), "{history}");
+    let (unchecked, rows): (Vec<_>, Vec<_>) =
+        history.lines().partition(|line| line.trim_start().starts_with("unchecked: "));
+    assert_eq!(rows.len(), 3, "{history}");
+    assert!(rows[2].contains("pushed by ") && rows[2].ends_with("review incomplete"), "{history}");
+    assert!(unchecked.iter().any(|line| line.contains("KvStore/Delete")), "{history}");
     let listed = cluster.balsa(&["module", "list"]).await.ends(0);
     assert!(
         listed.starts_with("kvstore-wasm 0.3.0 ") && listed.contains(": active since index "),

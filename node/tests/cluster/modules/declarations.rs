@@ -34,10 +34,14 @@ async fn an_index_is_built_while_the_module_serves_and_what_fails_is_named() {
     write("the next version");
     let backup = cluster.dir().join("backup").display().to_string();
     cluster.balsa(&["backup", &backup]).await.ends(0);
-    let rehearsed = cluster.balsa(&["module", "dry-run", &file, "--backup", &backup]).await.ends(1);
-    assert!(rehearsed.contains(duplicates), "{rehearsed}");
+    let rehearsed = cluster.balsa(&["module", "dry-run", &file, "--backup", &backup]).await;
+    let pushed = cluster.balsa(&["module", "push", &file]).await;
+    for (ran, code) in [(rehearsed, 1), (pushed, 5)] {
+        assert!(ran.err.contains(duplicates), "{ran:?}");
+        ran.ends(code);
+    }
 
-    cluster.balsa(&["module", "push", &file]).await.ends(0);
+    cluster.balsa(&["module", "push", &file, "--skip-trial"]).await.ends(0);
     call("Plan", r#"{"names": ["panic", "quiet"]}"#).await.ends(0);
     status_says(duplicates).await;
     status_says("on purpose").await;

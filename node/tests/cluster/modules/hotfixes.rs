@@ -73,6 +73,32 @@ async fn a_rejected_file_does_not_replace_a_hotfix_that_it_fits() {
 }
 
 #[tokio::test]
+async fn a_file_that_waits_for_a_voter_does_not_replace_a_hotfix_after_a_restart() {
+    let first = Abacus::default().wasm();
+    let mut cluster = Cluster::start(files(&[file(&first)])).await;
+    let absent = cluster.follower().await;
+    cluster.nodes[absent].kill().await;
+    let said = cluster.said();
+    let waiting = Abacus::version("0.2.0").wasm();
+    cluster.put_all("abacus.wasm", &waiting);
+    let leader = cluster.one_says(&said, "(it does not answer)").await;
+
+    let without = vec![cluster.nodes[absent].name.clone()];
+    let request = ModulePushRequest { without, skip_trial: true, ..ModulePushRequest::default() };
+    let hotfix = Abacus::version("0.3.0").wasm();
+    let pushing = Push::begin(&cluster.nodes[leader], &hotfix, request).await.unwrap();
+    activated(&pushing.done().await.unwrap());
+    cluster.nodes[leader].kill().await;
+    cluster.nodes[leader].start();
+    cluster.nodes[absent].start();
+    cluster.ready().await;
+
+    refused(&decided(&cluster, "abacus", &waiting, 0).await);
+    assert_eq!(version(&cluster).await, "0.3.0");
+    status_explains(&cluster, true).await;
+}
+
+#[tokio::test]
 async fn a_later_push_or_file_cancels_a_running_review() {
     let first = Tape::default().wasm();
     let files = [File { name: "tape", wasm: &first, allow_breaking: false }];

@@ -117,16 +117,15 @@ async fn a_module_change_waits_for_every_voter_unless_an_operator_excludes_it() 
 /// Each push holds its module while it waits, so the next one is refused until a client
 /// disconnects.
 async fn pushes_that_wait_are_few(node: &Node) {
-    let begin = async |number: usize| {
-        let salt = format!("push {number}");
-        let wasm =
-            Abacus { migrate: Migrate::Well, salt: &salt, ..Abacus::version("0.3.1") }.wasm();
+    // A push of other code would cancel the earlier ones.
+    let wasm = Abacus { migrate: Migrate::Well, ..Abacus::version("0.3.1") }.wasm();
+    let begin = async || {
         let request = ModulePushRequest { skip_trial: true, ..ModulePushRequest::default() };
         Push::begin(node, &wasm, request).await
     };
     let mut waiting = Vec::new();
-    for number in 0..PUSHES_MAX {
-        let mut push = begin(number).await.unwrap();
+    for _ in 0..PUSHES_MAX {
+        let mut push = begin().await.unwrap();
         assert_eq!(push.reaches("waiting for ").await.unwrap(), None);
         waiting.push(push);
     }
@@ -135,10 +134,10 @@ async fn pushes_that_wait_are_few(node: &Node) {
         (changes.iter().filter(|it| it.name == "abacus").count() >= PUSHES_MAX).then_some(())
     })
     .await;
-    let refused = begin(PUSHES_MAX).await.err().expect("one too many");
+    let refused = begin().await.err().expect("one too many");
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused:?}");
     drop(waiting);
-    until("there is room again", async || begin(PUSHES_MAX).await.ok()).await;
+    until("there is room again", async || begin().await.ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -125,7 +125,7 @@ async fn a_refused_module_is_retried_by_operators_and_not_by_the_next_leader() {
     assert!(status.warnings.iter().any(|warning| warning.contains(says)), "{status:#?}");
     assert_eq!(add(&cluster.client(), "abacus", 1).await.unwrap().version, "0.1.0");
 
-    // It is tried once for each retry, and once after a push of another module.
+    // It is tried once for each retry, also after a push.
     let through = &cluster.nodes[cluster.follower().await];
     assert_eq!(retry(through, "abacus", &[]).await, ["abacus"]);
     let row = decided(&cluster, "abacus", &bad, row.index).await;
@@ -133,6 +133,7 @@ async fn a_refused_module_is_retried_by_operators_and_not_by_the_next_leader() {
     assert_eq!(retry(through, "unknown", &[]).await, Vec::<String>::new());
     let good = Abacus { migrate: Migrate::Well, ..Abacus::version("0.1.1") }.wasm();
     activated(&push(through, &good).await);
+    assert_eq!(retry(through, "", &[]).await, ["abacus"]);
     refused(&decided(&cluster, "abacus", &bad, row.index).await);
 
     // With a good file, the warnings end.

@@ -56,7 +56,10 @@ async fn a_module_is_replaced_under_load_without_breaking_a_connection() {
     activated(&swap(&cluster, &again).await);
     recorders.go_on(50).await;
     let back = swap(&cluster, &first).await;
-    assert_eq!(back.trial.as_ref().map(Trial::verdict), Some(TrialVerdict::Passed), "{back:?}");
+    // Nobody calls `Undo`.
+    let trial: &Trial = back.trial.as_ref().unwrap();
+    assert_eq!(trial.verdict(), TrialVerdict::Inconclusive, "{trial:?}");
+    assert!(trial.methods.iter().any(|method| method.equal > 0), "{trial:?}");
     assert_eq!(activated(&back).from_hash[..], hash(&again));
     recorders.go_on(50).await;
 

@@ -11,12 +11,12 @@ use balsa_engine::inspect;
 use balsa_engine::policy::Caller;
 use balsa_engine::state_machine::{StateMachine, View};
 use balsa_engine::storage::Txn;
-use balsa_engine::wasm::Module;
+use balsa_engine::wasm::{MethodKind, Module};
 use balsa_protocol::command::Call;
-use balsa_review::{Rewind, Rewinds, Sample};
+use balsa_review::{Rewind, Rewinds, Sample, is_login};
 use parking_lot::Mutex;
 
-use crate::service::Query;
+use crate::service::{Query, Watch};
 
 #[derive(Default)]
 pub(crate) struct Traffic {
@@ -37,15 +37,23 @@ impl Traffic {
         traffic
     }
 
-    /// Remembers a client's query, or each query of a new stream of live queries.
+    /// Remembers a client's query, which the server has resolved and permitted.
     pub(crate) fn note_query(&self, query: &Query) {
-        let caller = |metadata| Caller { name: &query.caller, claims: &query.claims, metadata };
-        let mut sample = self.queries.lock();
-        let Some(watch) = &query.watch else {
-            return sample.offer(&query.method, caller(&query.metadata), &query.request);
-        };
+        self.queries.lock().offer(&query.method, caller_of(query, &query.metadata), &query.request);
+    }
+
+    /// Remembers the queries of a new stream of live queries. Nothing has checked those yet, and a
+    /// login among them would have a password.
+    pub(crate) fn note_watch(&self, view: &View, stream: &Query, watch: &Watch) {
         for (live, _) in &watch.queries {
-            sample.offer(&live.method, caller(&live.metadata), &live.request);
+            let caller = caller_of(stream, &live.metadata);
+            let served = view.registry().resolve(&live.method);
+            let is_query = served.is_some_and(|(_, _, method)| {
+                method.kind == MethodKind::Query && !is_login(method)
+            });
+            if is_query && view.would_run(&live.method, caller) {
+                self.queries.lock().offer(&live.method, caller, &live.request);
+            }
         }
     }
 
@@ -66,7 +74,10 @@ impl Traffic {
     /// The commands that can reach a module, with the rows that they have changed.
     pub(crate) fn rewinds(&self, view: &View, module: &str) -> Vec<Rewind> {
         let methods = methods_that_reach(view, module);
-        let selection = self.rewinds.lock().select(|method| methods.contains(method));
+        let mut rewinds = self.rewinds.lock();
+        rewinds.retain(|method| view.registry().resolve(method).is_some());
+        let selection = rewinds.select(|method| methods.contains(method));
+        drop(rewinds);
         Rewind::all_of(selection)
     }
 
@@ -76,6 +87,10 @@ impl Traffic {
         let last = |sample: &Mutex<Sample>| sample.lock().last_offer(|it| methods.contains(it));
         last(&self.commands).max(last(&self.queries))
     }
+}
+
+fn caller_of<'a>(query: &'a Query, metadata: &'a str) -> Caller<'a> {
+    Caller { name: &query.caller, claims: &query.claims, metadata }
 }
 
 /// The methods of a module, and of the modules that call it, also through others.

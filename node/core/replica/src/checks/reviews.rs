@@ -41,6 +41,14 @@ pub(crate) struct Reviewed {
     pub(crate) late_rows: Option<LateRows>,
     /// The members that have not sent the requests that they remember.
     pub(crate) silent: Vec<String>,
+    /// Kept for the late rows: commands wait for their last round, so that must wait for no review.
+    _turns: Vec<OwnedSemaphorePermit>,
+}
+
+impl From<Review> for Reviewed {
+    fn from(review: Review) -> Self {
+        Self { review, late_rows: None, silent: Vec::new(), _turns: Vec::new() }
+    }
 }
 
 pub(crate) struct Reviews {
@@ -70,19 +78,9 @@ impl Reviews {
         deadline: Option<Instant>,
         look: impl Fn(Option<Stage>) -> Result<(), E>,
     ) -> Result<Reviewed, E> {
-        let begun = Instant::now();
-        let (progress, mut stages) = watch::channel(None);
+        let (progress, stages) = watch::channel(None);
         let watch = Watch::new(&self.volume, candidate.urgency, deadline, progress);
-        let mut running = pin!(self.run(review, candidate, purpose, watch));
-
-        loop {
-            let ended = timeout(LOOK_INTERVAL, &mut running).await;
-            let is_new = begun.elapsed() >= SILENT_TIME && stages.has_changed().unwrap_or(false);
-            look(is_new.then(|| stages.borrow_and_update().clone()).flatten())?;
-            if let Ok(reviewed) = ended {
-                return Ok(reviewed?);
-            }
-        }
+        follow(self.run(review, candidate, purpose, watch), stages, look).await
     }
 
     async fn run(
@@ -99,7 +97,7 @@ impl Reviews {
         };
         let Some(turns) = await_turns(turns, &watch).await else {
             review.skip_rehearsal(NO_TURN);
-            return Ok(Reviewed { review, late_rows: None, silent: Vec::new() });
+            return Ok(review.into());
         };
 
         let will_activate = purpose == Purpose::Activation;
@@ -113,22 +111,24 @@ impl Reviews {
         let candidate = candidate.clone();
         let run = move || {
             // The thread keeps the turns until it ends, also if the caller has given up.
-            let _turns = turns;
             let copy = review.rehearse(&candidate, evidence, &bounds);
-            Reviewed { review, late_rows: copy.and_then(|copy| copy.late_rows), silent }
+            let late_rows = copy.and_then(|copy| copy.late_rows);
+            let _turns = if late_rows.is_some() { turns } else { Vec::new() };
+            Reviewed { review, late_rows, silent, _turns }
         };
         blocking(|| on_a_deep_stack(run)).await
     }
 
     /// Checks the rows that clients have written since the last round. An urgent round does not
-    /// rest. After `time`, the rest of those rows stays unchecked.
-    pub(crate) async fn check_late_rows(
+    /// rest. After `time`, the rest of those rows stays unchecked. `look` is as in a rehearsal.
+    pub(crate) async fn check_late_rows<E: From<ServiceError>>(
         &self,
         mut reviewed: Reviewed,
         urgency: Urgency,
         time: Duration,
-    ) -> Result<Reviewed, ServiceError> {
-        let (progress, _waiting) = watch::channel(None);
+        look: impl Fn(Option<Stage>) -> Result<(), E>,
+    ) -> Result<Reviewed, E> {
+        let (progress, stages) = watch::channel(None);
         let watcher =
             Watch::new(&self.volume, urgency, Some(Instant::now() + time), progress).watcher();
         let run = move || {
@@ -137,7 +137,25 @@ impl Reviews {
             }
             reviewed
         };
-        blocking(|| on_a_deep_stack(run)).await
+        follow(blocking(|| on_a_deep_stack(run)), stages, look).await
+    }
+}
+
+/// Waits for a part of a review, and shows its stages to `look`.
+async fn follow<E: From<ServiceError>>(
+    running: impl Future<Output = Result<Reviewed, ServiceError>>,
+    mut stages: watch::Receiver<Option<Stage>>,
+    look: impl Fn(Option<Stage>) -> Result<(), E>,
+) -> Result<Reviewed, E> {
+    let begun = Instant::now();
+    let mut running = pin!(running);
+    loop {
+        let ended = timeout(LOOK_INTERVAL, &mut running).await;
+        let is_new = begun.elapsed() >= SILENT_TIME && stages.has_changed().unwrap_or(false);
+        look(is_new.then(|| stages.borrow_and_update().clone()).flatten())?;
+        if let Ok(reviewed) = ended {
+            return Ok(reviewed?);
+        }
     }
 }
 

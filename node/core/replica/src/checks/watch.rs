@@ -32,6 +32,7 @@ pub(crate) type Progress = watch::Sender<Option<balsa_protocol::Stage>>;
 pub(super) struct Watch {
     volume: Arc<Volume>,
     urgency: Urgency,
+    begun: Instant,
     deadline: Option<Instant>,
     progress: Progress,
     times: Mutex<Times>,
@@ -58,6 +59,7 @@ impl Watch {
         Arc::new(Self {
             volume: volume.clone(),
             urgency,
+            begun: Instant::now(),
             deadline,
             progress,
             times: <_>::default(),
@@ -109,7 +111,9 @@ impl Watch {
             Stage::Calling(_) | Stage::Timers | Stage::Invariant => StageKind::Trial,
             _ => StageKind::Rehearsing,
         };
-        self.report(&mut times, now, kind, || stage.to_string());
+        // `balsa module push` gives up on a stage whose text never changes.
+        let text = || format!("{stage} ({} s)", (now - self.begun).as_secs());
+        self.report(&mut times, now, kind, text);
 
         let worked = now - *times.rested.get_or_insert(now);
         if self.urgency == Urgency::Normal && worked >= STINT {

@@ -46,7 +46,10 @@ impl Reads {
         memory: Memory,
     ) -> Result<Streaming> {
         self.expect_serving()?;
-        self.traffic.note_query(&query);
+        match &query.watch {
+            Some(watch) => self.traffic.note_watch(&self.applied.view(), &query, watch),
+            None => self.traffic.note_query(&query),
+        }
         let ready_by = query.deadline.unwrap_or_else(|| Instant::now() + QUERY_TIMEOUT);
         let requests = requests.map(|requests| self.consistent(requests, &query));
         query.consistency = self.wait_readable(query.consistency, query.lasting, ready_by).await?;

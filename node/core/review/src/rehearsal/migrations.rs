@@ -108,6 +108,12 @@ impl Rehearsal<'_> {
                 self.review.reject(format!("{FAILED} in step {steps}, {place}: {why}"));
                 return Ok(false);
             }
+            let hopeless = pause.as_ref().filter(|pause| pause.is_hopeless());
+            if let Some((objection, _)) = hopeless.and_then(Pause::objection)
+                && !self.review.accepts(&objection)
+            {
+                return Err(Unfinished("their pause is far too long already".into()));
+            }
         }
 
         pause.iter_mut().for_each(|pause| pause.is_complete = true);
@@ -118,13 +124,14 @@ impl Rehearsal<'_> {
         self.copy.fork.view().is_backfilling(self.candidate.name())
     }
 
-    /// Notes which maps with an index the last entry has written to.
+    /// Notes which maps with an index or a conversion the last entry has written to.
     fn note_migrated_maps(&mut self) {
-        for index in indexes(&self.candidate.module) {
-            let prefix = stored_prefix(self.candidate.name(), &index.map);
+        let indexed = indexes(&self.candidate.module).map(|index| &index.map);
+        for map in indexed.chain(self.copy.converted.iter().map(|map| &map.name)) {
+            let prefix = stored_prefix(self.candidate.name(), map);
             let first = self.copy.fork.written.range(prefix.clone()..).next();
             if first.is_some_and(|key| key.starts_with(&prefix)) {
-                self.copy.migrated_maps.insert(index.map.clone());
+                self.copy.migrated_maps.insert(map.clone());
             }
         }
     }

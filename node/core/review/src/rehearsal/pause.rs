@@ -11,6 +11,8 @@ use balsa_engine::wasm::Module;
 
 /// A longer pause is an objection. Clients that retry for 30 s have time to spare.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// A migration may never end. At this estimate, a rehearsal gives up on a pause that is not accepted.
+const HOPELESS: Duration = Duration::from_secs(600);
 /// What the log adds to each entry: the leader proposes a step when the last one is committed.
 const COMMIT_TIME: Duration = Duration::from_millis(2);
 /// The limits of a module end an entry sooner. So more time means that this machine has stalled,
@@ -35,6 +37,10 @@ impl Pause {
     /// Counts an entry that took so long on the copy.
     pub(super) fn add_entry(&mut self, took: Duration) {
         self.time += took.min(ENTRY_TIME_MAX) + COMMIT_TIME;
+    }
+
+    pub(super) fn is_hopeless(&self) -> bool {
+        self.time > HOPELESS
     }
 
     /// The estimate, or 0 if it is not known.

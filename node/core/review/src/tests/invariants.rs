@@ -103,6 +103,15 @@ fn calls_that_break_the_invariant_in_the_active_version_too_reject_nothing() {
 }
 
 #[test]
+fn a_stricter_invariant_that_old_data_violates_hides_no_call_that_breaks_the_old_one() {
+    with_pot(checked(), |real| {
+        real.put("y");
+        let candidate = Pot { call: BREAKS, check: STRICTER, ..Pot::default() };
+        assert_eq!(real.recall(candidate, &[(PUT, "!")]).found(), [(InvariantByCall, PUT, 0)]);
+    });
+}
+
+#[test]
 fn an_invariant_that_needs_its_long_migration_excuses_no_call() {
     with_pot(checked(), |real| {
         let check = format!("(if (i32.eqz (call $has (i32.const 109))) (then unreachable)) {NO_X}");

@@ -75,29 +75,37 @@ fn a_method_whose_requests_only_get_errors_now_is_unchecked_but_must_not_trap() 
 
 #[test]
 fn a_command_that_succeeds_only_once_is_tried_on_its_earlier_rows() {
-    const ONCE: &str = "(if (call $has (i32.const 33)) (then (return (i32.const 6))))";
-    with_pot(Pot { call: ONCE, ..Pot::default() }, |real| {
-        let rewinds = Arc::new(Mutex::new(Rewinds::default()));
-        let observer = rewinds.clone();
-        real.machine.observe_calls(Arc::new(move |call: &pb::Call, module: &Module, txn: &Txn| {
-            observer.lock().unwrap().offer(call, module, txn);
-        }));
-        real.put("!odd");
+    // The second run fails, or succeeds without a write.
+    for (code, gaps) in [(6, &["all got an error now"][..]), (0, &[])] {
+        let once = &format!(
+            "(if (call $has (i32.const 33))
+               (then (call $output (i32.const 0) (i32.const 0)) (return (i32.const {code}))))"
+        );
+        with_pot(Pot { call: once, ..Pot::default() }, |real| {
+            let rewinds = Arc::new(Mutex::new(Rewinds::default()));
+            let observer = rewinds.clone();
+            real.machine.observe_calls(Arc::new(
+                move |call: &pb::Call, module: &Module, txn: &Txn| {
+                    observer.lock().unwrap().offer(call, module, txn);
+                },
+            ));
+            real.put("!odd");
 
-        let review = |candidate: Pot<'_>| {
-            let rewinds = Rewind::all_of(rewinds.lock().unwrap().select(|_| true));
-            let begun = real.begin(&candidate.wasm("0.2.0")).remembering(&[(PUT, "!odd")]);
-            Begun { rewinds, ..begun }.finish()
-        };
-        let faulty = Pot { call: &format!("{ONCE} {TRAPS}"), ..Pot::default() };
-        let report = review(faulty);
-        assert_eq!(report.found(), [(Trap, PUT, 0)]);
-        assert_eq!(report.details[0].request, r#"{"text":"!odd"}"#);
+            let review = |candidate: Pot<'_>| {
+                let rewinds = Rewind::all_of(rewinds.lock().unwrap().select(|_| true));
+                let begun = real.begin(&candidate.wasm("0.2.0")).remembering(&[(PUT, "!odd")]);
+                Begun { rewinds, ..begun }.finish()
+            };
+            let faulty = Pot { call: &format!("{once} {TRAPS}"), ..Pot::default() };
+            let report = review(faulty);
+            assert_eq!(report.found(), [(Trap, PUT, 0)]);
+            assert_eq!(report.details[0].request, r#"{"text":"!odd"}"#);
 
-        review(Pot { call: ONCE, ..Pot::default() }).assert_harmless(&[]);
-        let migrating = Pot { migrate: "(call $set (i32.const 109))", ..faulty };
-        review(migrating).assert_harmless(&[&format!("all got an error now: {PUT}")]);
-    });
+            review(Pot { call: once, ..Pot::default() }).assert_harmless(&[]);
+            let migrating = Pot { migrate: "(call $set (i32.const 109))", ..faulty };
+            review(migrating).assert_harmless(gaps);
+        });
+    }
 }
 
 #[test]
@@ -153,6 +161,17 @@ fn a_timer_that_is_due_next_week_is_tried() {
         let next_week = real.now_ms + 7 * DAY_MS;
         real.enter(set_alarm("Tape", next_week));
         assert_eq!(real.begin(&candidate).finish().found()[0], (Trap, "timer", 0));
+    });
+}
+
+#[test]
+fn timers_that_are_still_due_after_the_last_leap_are_unchecked() {
+    let again = "(call $alarm (i64.const 1))";
+    let endless = Pot { call: again, alarm: again, ..Pot::default() };
+    with_pot(endless, |real| {
+        real.put("a");
+        real.recall(endless, &[])
+            .assert_harmless(&["the rest of the pending timers: there are too"]);
     });
 }
 

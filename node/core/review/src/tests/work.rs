@@ -259,11 +259,24 @@ fn a_late_row_that_is_a_duplicate_or_cannot_be_converted_rejects_the_version() {
 #[test]
 fn a_late_row_must_be_convertible_also_if_no_index_reads_it() {
     with_seats(|real| {
-        // So the index waits for its check on the real state, and needs no look at late rows.
-        real.seat(100, BECOMES_OTHER);
-        assert_eq!(real.review_with_late(&[&[(150, 1_515)]]).rejection(), None);
+        // So the index waits for its check on the real state, and gets no look at late rows.
+        let mut begun = real.begin(&converted());
+        begun.bounds.watcher = Arc::new(|stage, _| match stage {
+            Stage::Working("by-code", _) => Err("no room".into()),
+            _ => Ok(()),
+        });
+        let (mut review, copy) = begun.run();
+        let mut late_rows = copy.unwrap().late_rows.unwrap();
+        let watcher: Watcher = Arc::new(|_, _| Ok(()));
 
-        let report = Report::of(&real.review_with_late(&[&[(149, 1_495), (150, UNCONVERTIBLE)]]));
+        real.seat(150, 1_515);
+        late_rows.check(&mut review, &watcher);
+        assert_eq!(review.rejection(), None);
+
+        real.seat(149, 1_495);
+        real.seat(150, UNCONVERTIBLE);
+        late_rows.check(&mut review, &watcher);
+        let report = Report::of(&review);
         assert_eq!(report.found()[0].1, "seats");
         assert!(report.details[0].message.starts_with("at row 150 of `seats`"), "{report:?}");
     });

@@ -53,14 +53,36 @@ impl Trial<'_> {
         review.invariant = Some(before.clone());
 
         match before {
-            Verdict::Holds => {}
-            Verdict::Broken(why) => return self.blame_migration(rule, &migrated, &why, review),
+            Verdict::Holds => return self.check_parts(rule, ends, entries, active, review),
+            Verdict::Broken(why) => self.blame_migration(rule, &migrated, &why, review)?,
             Verdict::Unchecked(why) | Verdict::Exhausted(why) => {
                 review.leave_unchecked(format!("the invariant: {why}"));
                 return Ok(());
             }
         }
 
+        // A stricter invariant fails on old data, but the calls must still keep the old invariant.
+        let real = self.real_state()?.view();
+        let old = real.registry().get(self.candidate.name());
+        if let Some(old) = old.filter(|old| old.module.has_invariant())
+            && !review.score.has_findings()
+            && invariant::sees_all_rows(&old.module, &rule.module)?
+            && self.judge(old, &migrated, None)? == Verdict::Holds
+        {
+            self.check_parts(old, ends, entries, active, review)?;
+        }
+        Ok(())
+    }
+
+    /// Runs an invariant that has held before the calls, at the end of each part.
+    fn check_parts(
+        &self,
+        rule: &ActiveModule,
+        ends: &[PartEnd<'_>],
+        entries: &[Tapped],
+        active: &ActiveResponses,
+        review: &mut Review,
+    ) -> Result<(), HostFault> {
         for (part, end, branch) in ends {
             let first = if *part == Part::Timers { ends[1].1.steps } else { 0 };
             let steps = first..end.steps;

@@ -16,6 +16,7 @@ use super::compare::{Comparer, End, Pair};
 use super::{TRAPS_ENOUGH, Trial, query};
 use crate::rehearsal::Unfinished;
 use crate::replay::{self, TIMER, outcome};
+use crate::rewind::schema_of;
 use crate::score::Gap;
 use crate::{Bounds, Candidate, Review, Rewind, Stage};
 
@@ -37,6 +38,8 @@ pub(crate) struct ActiveResponses {
     pub(super) has_clients: bool,
     /// The commands, and then the queries, each with its response.
     calls: Vec<(Call, End)>,
+    /// The methods with a command that has written nothing on today's rows.
+    ending_early: BTreeSet<String>,
     /// Commands that have succeeded on their earlier rows, each with its response.
     rewinds: Vec<(Rewind, End)>,
     /// How many calls were left out, and why the calls or the timers have ended early.
@@ -79,6 +82,7 @@ impl ActiveResponses {
             registry: start.registry().clone(),
             has_clients: calls.is_some(),
             calls: Vec::new(),
+            ending_early: BTreeSet::new(),
             rewinds: Vec::new(),
             gaps: Vec::new(),
             unfinished: None,
@@ -124,6 +128,11 @@ impl ActiveResponses {
                 continue;
             };
             spent.add(&end);
+            let has_written =
+                matches!(end.outcome, Outcome::Ok(_)) && branch.tally().written_bytes > 0;
+            if self.kind_of(&call) == Some(MethodKind::Command) && !has_written {
+                self.ending_early.insert(call.method.clone());
+            }
             self.calls.push((call, End { detail: None, ..end.shortened() }));
         }
 
@@ -133,19 +142,19 @@ impl ActiveResponses {
             self.has_trapping_timer |= branch.tally().trap.is_some();
             ControlFlow::Continue(())
         })
+        .map(drop)
     }
 
-    /// Only for methods that have responded with an error on today's rows. Each command gets its own
-    /// copy, on which the other rows are still those of today.
+    /// Only for methods that have ended early. Each command gets its own copy, on which the other
+    /// rows are still those of today.
     fn run_rewinds(
         &mut self,
         start: &View,
         rewinds: Vec<Rewind>,
         bounds: &Bounds,
     ) -> Result<(), Unfinished> {
-        let failed = self.calls.iter().filter(|(_, end)| matches!(end.outcome, Outcome::Status(_)));
-        let mut spent: BTreeMap<_, _> =
-            failed.map(|(call, _)| (call.method.clone(), Spent::default())).collect();
+        let unspent = |method: &String| (method.clone(), Spent::default());
+        let mut spent: BTreeMap<_, _> = self.ending_early.iter().map(unspent).collect();
 
         let fork = self.fork_of(start)?;
         for rewind in rewinds {
@@ -191,6 +200,7 @@ impl ActiveResponses {
             return Ok(());
         }
         ring_timers(branch, self.module.name(), bounds, |_, _, _| ControlFlow::Continue(()))
+            .map(drop)
     }
 
     /// The modules whose timers trap under the active version.
@@ -232,7 +242,8 @@ impl Trial<'_> {
         active: &ActiveResponses,
         review: &mut Review,
     ) -> Result<(), Unfinished> {
-        if self.rehearsed.has_changed_rows {
+        let has_same_schema = schema_of(&active.module) == schema_of(&self.candidate.module);
+        if self.rehearsed.has_changed_rows || !has_same_schema {
             return Ok(());
         }
         for (rewind, real) in &active.rewinds {
@@ -293,17 +304,19 @@ impl Comparer<'_> {
         }
 
         let Self { branch, candidate, active, review } = self;
-        ring_timers(branch, candidate.name(), bounds, |branch, reply, is_due_now| {
-            if is_due_now {
-                review.figures.count_effects(reply);
-            }
-            let mut comparer = Comparer { branch, candidate, active, review };
-            comparer.compare_own_timers(reply, 0, active.has_failing_timer);
-            match review.score.traps_of(TIMER) < TRAPS_ENOUGH {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
-            }
-        })
+        let has_skipped =
+            ring_timers(branch, candidate.name(), bounds, |branch, reply, is_due_now| {
+                if is_due_now {
+                    review.figures.count_effects(reply);
+                }
+                let mut comparer = Comparer { branch, candidate, active, review };
+                comparer.compare_own_timers(reply, 0, active.has_failing_timer);
+                match review.score.traps_of(TIMER) < TRAPS_ENOUGH {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                }
+            })?;
+        if has_skipped { Err(Unfinished("there are too many".into())) } else { Ok(()) }
     }
 }
 
@@ -313,13 +326,15 @@ fn run_command(call: &Call, branch: &mut Branch) -> Result<Reply, HostFault> {
 }
 
 /// Moves the clock on in ever longer leaps, and runs the timers of `module` that come due. `visit`
-/// gets the reply of each entry, and whether its timers were due before the clock moved.
+/// gets the reply of each entry, and whether its timers were due before the clock moved. Returns
+/// whether timers were left out, because too many were due.
 fn ring_timers(
     branch: &mut Branch,
     module: &str,
     bounds: &Bounds,
     mut visit: impl FnMut(&mut Branch, &Reply, bool) -> ControlFlow<()>,
-) -> Result<(), Unfinished> {
+) -> Result<bool, Unfinished> {
+    let mut has_skipped = false;
     let now_ms = branch.view().progress().time_ms;
     for seconds in LEAPS_SECONDS {
         let time_ms = now_ms.saturating_add(seconds * 1_000);
@@ -336,9 +351,10 @@ fn ring_timers(
             let alarm = Kind::Alarm(Alarm { module: module.into(), bounded: false });
             let reply = branch.apply_own(alarm, time_ms)?;
             if visit(branch, &reply, seconds == 0).is_break() {
-                return Ok(());
+                return Ok(false);
             }
         }
+        has_skipped = is_due(&branch.view());
     }
-    Ok(())
+    Ok(has_skipped)
 }

@@ -44,6 +44,9 @@ const ACCEPTED_IDS_VERSION: u32 = 14;
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a waiting change checks whether it is still requested.
 pub(super) const INTERVAL: Duration = Duration::from_millis(500);
+/// How long a push waits for the refusal of a file that it has overtaken, and how often it looks.
+const OVERTAKEN_TIME: Duration = Duration::from_secs(3);
+const OVERTAKEN_INTERVAL: Duration = Duration::from_millis(20);
 /// Until other uploads may have been activated or have expired, or a disk has room.
 const UPLOADS_FULL_DELAY: Duration = Duration::from_secs(5);
 
@@ -318,6 +321,9 @@ impl Change {
         }
         let recorded = self.activate(&candidate, checked, &review).await?;
         drop(held);
+        if self.operator.is_some() && matches!(recorded.outcome, Some(Recorded::Activated(_))) {
+            self.await_overtaken_file(&row.name).await;
+        }
 
         match active.filter(|_| depends_on_rows) {
             Some(old) => self.add_late_losses(old, candidate, recorded).await,
@@ -338,7 +344,7 @@ impl Change {
 
     /// Whether an operator has replaced the active version since the file got this code. Only
     /// `balsa module retry` lets such a file replace the operator's version.
-    fn is_overruled(&self, view: &View) -> bool {
+    pub(super) fn is_overruled(&self, view: &View) -> bool {
         let notes = &self.modules.notes;
         let is_new_file = self.operator.is_none() && !self.keeps_code;
         is_new_file
@@ -507,6 +513,17 @@ impl Change {
             self.modules.notes.overtake(&spec, self.hash);
         }
         Ok(())
+    }
+
+    /// Waits until the log has the refusal of such a file, so that it holds under any leader.
+    async fn await_overtaken_file(&self, name: &str) {
+        let is_decided = async {
+            while self.modules.notes.is_overtaking(name) {
+                tokio::time::sleep(OVERTAKEN_INTERVAL).await;
+            }
+        };
+        // A file that cannot be fetched is not decided, and must not hold up a hotfix.
+        let _ = tokio::time::timeout(OVERTAKEN_TIME, is_decided).await;
     }
 
     /// Records why the leader's check does not let the module become active.

@@ -150,6 +150,11 @@ impl Notes {
         self.overtaking.lock().insert(spec.name.clone(), push);
     }
 
+    /// Whether such an entry of this module is still undecided.
+    pub(super) fn is_overtaking(&self, name: &str) -> bool {
+        self.overtaking.lock().contains_key(name)
+    }
+
     /// Whether such a push has succeeded.
     pub(super) fn is_overtaken(&self, spec: &admin::ModuleSpec, view: &View) -> bool {
         let active = view.registry().get(&spec.name).map(|active| active.module.hash());

@@ -17,6 +17,7 @@ use super::Modules;
 use super::change::{Change, Operator, Undecided};
 use super::reconcile::is_undecided;
 use super::review::ROLLBACK_TIME;
+use super::settled::has_overruled;
 use crate::checks::rollback;
 use crate::desired;
 use crate::leader::Stages;
@@ -70,7 +71,8 @@ impl Modules {
     }
 
     /// Decides the file of this module again, unless its code is active. Without a name, this does
-    /// so for all modules, but leaves a push or a rollback that is newer than an accepted file.
+    /// so for all modules, but leaves a push or a rollback that is newer than an accepted file. It
+    /// also leaves one that has overruled a file, unless no other module can be meant.
     /// Returns the modules' names.
     pub(crate) async fn retry_modules(
         &self,
@@ -93,6 +95,10 @@ impl Modules {
         let waiting = specs.iter().filter(|spec| is_undecided(spec, &decided) || is_ignored(spec));
         let mut names: BTreeSet<_> = refused.chain(waiting.map(|spec| &spec.name)).collect();
         names.retain(|name| request.name.is_empty() || **name == request.name);
+        if names.len() > 1 {
+            let past = |name: &str| decided.get(name).zip(view.registry().row(name));
+            names.retain(|name| past(name).is_none_or(|(last, row)| !has_overruled(last, row)));
+        }
         drop(view);
         for name in &names {
             if let Some(spec) = specs.iter().find(|spec| spec.name == **name) {

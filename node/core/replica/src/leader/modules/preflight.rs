@@ -52,6 +52,10 @@ impl Change {
                 waiting.iter().map(|(name, why)| format!("{name} ({why})")).collect();
             self.stage(&format!("waiting for {}", shown.join(", ")));
             self.expect_requested()?;
+            // A later leader would not know of the push, so the refusal must be logged now.
+            if self.is_overruled(&self.modules.applied.view()) {
+                return Err(Undecided::Outdated);
+            }
             // Voters need the bytes, and an upload expires.
             let has_wasm = self.modules.applied.view().has_wasm(self.hash);
             if !has_wasm.map_err(ServiceError::from)? || self.modules.cluster.voters() != voters {

@@ -33,7 +33,7 @@ const ROUND_TIME_MAX: Duration = Duration::from_secs(300);
 /// After so short a round, the last one follows.
 const SHORT_ROUND: Duration = Duration::from_millis(10);
 /// Commands wait during the last round, so that may take only this long.
-const LAST_ROUND_TIME_MAX: Duration = Duration::from_millis(500);
+const LAST_ROUND_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// What the attempts of one change know of its review.
 #[derive(Default)]
@@ -79,21 +79,24 @@ impl Change {
         deadline: Option<Instant>,
     ) -> Result<Reviewed, Undecided> {
         if !candidate.needs_rehearsal(&self.modules.applied.view()) {
-            return Ok(Reviewed { review, late_rows: None, silent: Vec::new() });
+            return Ok(review.into());
         }
         self.await_operators(candidate.name()).await?;
 
-        let look = |stage: Option<Stage>| {
-            self.expect_requested()?;
-            if self.is_overtaken(candidate) {
-                return Err(Undecided::Outdated);
-            }
-            stage.iter().for_each(|stage| self.stage_of_kind(stage.kind, &stage.text));
-            Ok(())
-        };
+        let look = |stage| self.look(candidate, stage);
         look(None)?;
         let reviews = self.modules.checks.reviews();
         reviews.rehearse(review, candidate, Purpose::Activation, deadline, look).await
+    }
+
+    /// Shows a new stage of the review, or ends a review that is no longer needed.
+    fn look(&self, candidate: &Candidate, stage: Option<Stage>) -> Result<(), Undecided> {
+        self.expect_requested()?;
+        if self.is_overtaken(candidate) {
+            return Err(Undecided::Outdated);
+        }
+        stage.iter().for_each(|stage| self.stage_of_kind(stage.kind, &stage.text));
+        Ok(())
     }
 
     /// Whether the version that the review compares with is being replaced.
@@ -173,6 +176,7 @@ impl Change {
     ) -> Result<(Review, Option<HeldCommands>), Undecided> {
         let (mut reviewed, seen) = memo.last.take().expect("the version was reviewed");
         let reviews = self.modules.checks.reviews();
+        let look = |stage| self.look(candidate, stage);
         let goes_on = |reviewed: &Reviewed| {
             let has_rows = reviewed.late_rows.as_ref().is_some_and(|rows| !rows.is_over());
             has_rows && reviewed.review.rejection().is_none()
@@ -184,9 +188,11 @@ impl Change {
             }
             let begun = Instant::now();
             let urgency = if round < RESTING_ROUNDS { candidate.urgency } else { Urgency::Hotfix };
-            reviewed = reviews.check_late_rows(reviewed, urgency, ROUND_TIME_MAX).await?;
-            self.expect_requested()?;
-            if begun.elapsed() <= SHORT_ROUND {
+            let left =
+                memo.deadline.map_or(Duration::MAX, |end| end.saturating_duration_since(begun));
+            let time = left.clamp(LAST_ROUND_TIME_MAX, ROUND_TIME_MAX);
+            reviewed = reviews.check_late_rows(reviewed, urgency, time, look).await?;
+            if begun.elapsed() <= SHORT_ROUND || left.is_zero() {
                 break;
             }
         }
@@ -196,8 +202,9 @@ impl Change {
             held = Some(self.modules.writes.hold_commands().await);
             // Once this entry is applied, so are all commands that were proposed before it.
             self.modules.log_change(Kind::Tick(Tick {})).await?;
-            reviewed =
-                reviews.check_late_rows(reviewed, Urgency::Hotfix, LAST_ROUND_TIME_MAX).await?;
+            reviewed = reviews
+                .check_late_rows(reviewed, Urgency::Hotfix, LAST_ROUND_TIME_MAX, look)
+                .await?;
         }
         Ok((memo.last.insert((reviewed, seen)).0.review.clone(), held))
     }

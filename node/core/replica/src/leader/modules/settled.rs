@@ -37,6 +37,12 @@ pub(super) fn downloads(last: &Decided) -> impl Iterator<Item = (&[u8], ModuleHa
         .filter(|(file, _)| ![IF_ACCEPTED, IF_REFUSED, OVERRULED].iter().any(|tag| tag == file))
 }
 
+/// Whether the file that `last` has decided is overruled. `row` is that of its module.
+pub(super) fn has_overruled(last: &Decided, row: &ActiveModule) -> bool {
+    let is_recorded = urls::fetched(last).any(|(tag, _)| tag == OVERRULED);
+    last.refused && (is_recorded || row.generation > last.index)
+}
+
 /// What is known of a module's earlier changes.
 pub(super) struct Past {
     pub(super) row: ActiveModule,
