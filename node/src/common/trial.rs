@@ -208,6 +208,8 @@ fn detail(detail: &TrialDetail) -> Vec<String> {
 fn remedies(row: &Activation, trial: &Trial) -> [String; 4] {
     let id = format!("trial:{}", short(&row.hash));
     let outlook = match trial.findings.iter().any(|finding| is_of_a_call(finding.kind())) {
+        // The cluster does not remember a check.
+        true if row.index == 0 => "The trial failed, so correct the code.",
         true => "The trial failed, so this code stays rejected.",
         false => "Correct the code or the rows, and deploy again.",
     };

@@ -79,6 +79,8 @@ impl Rehearsal<'_> {
             _ => why_refused(&refused),
         };
 
+        let panic = self.copy.fork.tally.panic.clone().filter(|_| candidate.shows_data);
+
         // The activation undoes the steps that it tries, so it cannot name the row that fails.
         if replaces
             && refused.by_step
@@ -89,7 +91,11 @@ impl Rehearsal<'_> {
         }
         // After the real activation's entry, it would be too late to keep the other module serving.
         self.review.fails_in_activation = !is_takeover;
-        self.review.reject(if is_takeover { format!("{FAILED}: {why}") } else { why });
+        self.review.reject(match panic {
+            _ if is_takeover => format!("{FAILED}: {why}"),
+            Some(panic) => format!("{why}: {panic}"),
+            None => why,
+        });
         Ok(None)
     }
 

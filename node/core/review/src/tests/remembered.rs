@@ -14,7 +14,7 @@ use balsa_protocol::limits::Replicated;
 
 use super::invariants::{BREAKS, checked};
 use super::work::{DECLARED, Plan};
-use super::{Begun, GET, PUT, Pot, SPARE, TRAPS, rebuilt, with_module, with_pot};
+use super::{Begun, GET, PUT, Pot, Real, Report, SPARE, TRAPS, rebuilt, with_module, with_pot};
 use crate::{Rewind, Rewinds};
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
@@ -73,6 +73,53 @@ fn a_method_whose_requests_only_get_errors_now_is_unchecked_but_must_not_trap() 
     });
 }
 
+/// Runs commands. Returns what reviews a version on an idle cluster that remembers the first one.
+fn after_commands<'a>(
+    real: &'a mut Real<'_>,
+    requests: &'a [&str],
+) -> impl Fn(Pot<'_>) -> Report + 'a {
+    let rewinds = Arc::new(Mutex::new(Rewinds::default()));
+    let observer = rewinds.clone();
+    real.machine.observe_calls(Arc::new(move |call: &pb::Call, module: &Module, txn: &Txn| {
+        observer.lock().unwrap().offer(call, module, txn);
+    }));
+    for request in requests {
+        real.put(request);
+    }
+
+    let real = Real(&mut *real.0);
+    move |candidate| {
+        let rewinds = Rewind::all_of(rewinds.lock().unwrap().select(|_| true));
+        let begun = real.begin(&candidate.wasm("0.2.0")).remembering(&[(PUT, requests[0])]);
+        Begun { rewinds, ..begun }.finish()
+    }
+}
+
+#[test]
+fn a_command_that_succeeds_only_once_must_keep_the_invariant() {
+    let once = "(if (i32.and (call $is (i32.const 33)) (call $has (i32.const 33)))
+        (then (return (i32.const 6))))";
+    let faulty = &format!("{once} {BREAKS}");
+    with_pot(Pot { call: once, ..checked() }, |real| {
+        let report = after_commands(real, &["!"])(Pot { call: faulty, ..checked() });
+        assert_eq!(report.found(), [(InvariantByCall, PUT, 0)]);
+    });
+
+    // `!` deletes row 0, and `y` needs that row. So both versions break this on the earlier rows.
+    let count =
+        "(if (call $is (i32.const 33)) (then (drop (call $delete (i32.const 70100) (i32.const 1))))
+        (else (call $put (i32.const 70100) (i32.const 1) (i32.const 0) (i32.const 1))))";
+    let check = "(if (i32.and (call $has (i32.const 121)) (i32.eqz (call $has (i32.const 0))))
+        (then (return (i32.const 9))))";
+    let active = Pot { call: &format!("{once} {count}"), check, ..Pot::default() };
+    with_pot(active, |real| {
+        let review = after_commands(real, &["!", "y"]);
+        review(active).assert_harmless(&[]);
+        let other_writes = Pot { call: &format!("{faulty} {count}"), ..active };
+        review(other_writes).assert_harmless(&["the invariant after pot.v1.Pot/Put, which"]);
+    });
+}
+
 #[test]
 fn a_command_that_succeeds_only_once_is_tried_on_its_earlier_rows() {
     // The second run fails, or succeeds without a write.
@@ -82,20 +129,7 @@ fn a_command_that_succeeds_only_once_is_tried_on_its_earlier_rows() {
                (then (call $output (i32.const 0) (i32.const 0)) (return (i32.const {code}))))"
         );
         with_pot(Pot { call: once, ..Pot::default() }, |real| {
-            let rewinds = Arc::new(Mutex::new(Rewinds::default()));
-            let observer = rewinds.clone();
-            real.machine.observe_calls(Arc::new(
-                move |call: &pb::Call, module: &Module, txn: &Txn| {
-                    observer.lock().unwrap().offer(call, module, txn);
-                },
-            ));
-            real.put("!odd");
-
-            let review = |candidate: Pot<'_>| {
-                let rewinds = Rewind::all_of(rewinds.lock().unwrap().select(|_| true));
-                let begun = real.begin(&candidate.wasm("0.2.0")).remembering(&[(PUT, "!odd")]);
-                Begun { rewinds, ..begun }.finish()
-            };
+            let review = after_commands(real, &["!odd"]);
             let faulty = Pot { call: &format!("{once} {TRAPS}"), ..Pot::default() };
             let report = review(faulty);
             assert_eq!(report.found(), [(Trap, PUT, 0)]);

@@ -115,7 +115,7 @@ impl Trial<'_> {
     }
 
     /// Runs an invariant at the pace of the watcher. Only that and `deadline` limit its time.
-    fn judge(
+    pub(super) fn judge(
         &self,
         rule: &ActiveModule,
         view: &View,
@@ -213,7 +213,7 @@ impl Trial<'_> {
 
     /// A fork of the copied state, on which the active version serves. After long migrations, the
     /// newest real state stands for that state.
-    fn real_state(&self) -> Result<Fork, HostFault> {
+    pub(super) fn real_state(&self) -> Result<Fork, HostFault> {
         let view = self.rehearsed.start.clone().unwrap_or_else(|| self.real.view());
         let active = view.registry().get(self.candidate.name()).map(|active| &active.module);
         let fork = Fork::of(&view, active.unwrap_or(&self.candidate.module), false, None)?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use balsa_engine::command::Reply;
 use balsa_engine::guest_log::Tally;
 use balsa_engine::state_machine::{Fork, View};
+use balsa_engine::storage::keys::Key;
 use balsa_engine::wasm::HostFault;
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::raft::Entry;
@@ -135,6 +136,20 @@ impl Branch {
     /// Puts back the rows that a command has changed. The steps cannot be repeated afterwards.
     pub(super) fn rewind(&mut self, rewind: &Rewind) -> Result<(), HostFault> {
         self.fork.put_rows(rewind.rows())
+    }
+
+    /// Of the modules' rows that the last step has written, apart from those about their versions.
+    pub(super) fn hash_of_writes(&self) -> Result<blake3::Hash, HostFault> {
+        let is_data = |key: &&Vec<u8>| {
+            matches!(Key::decode(key), Some(Key::State { .. })) && !replay::is_about_versions(key)
+        };
+        let view = self.view();
+        let mut hasher = blake3::Hasher::new();
+        for key in self.fork.written.iter().filter(is_data) {
+            let value = view.state().get(key)?.map_or([0; 32], |value| blake3::hash(&value).into());
+            hasher.update(blake3::hash(key).as_bytes()).update(&value);
+        }
+        Ok(hasher.finalize())
     }
 
     /// Notes what the candidate has run in the last step.

@@ -8,7 +8,7 @@
 //!
 //! The entries find the state that their clients saw, but cover only a few seconds. Remembered
 //! calls cover each method, but find a later state, so commands that fail there are also tried on
-//! [their earlier rows](crate::Rewinds). The invariant runs before the calls, and at the end of each
+//! their earlier rows (`earlier_rows`). The invariant runs before the calls, and at the end of each
 //! of the two lines.
 //!
 //! | file | |
@@ -21,6 +21,7 @@
 mod blame;
 mod branch;
 mod compare;
+mod earlier_rows;
 mod live;
 mod query;
 mod remembered;
@@ -31,6 +32,7 @@ use balsa_sdk::abi::Kind;
 
 use self::branch::Branch;
 use self::compare::Comparer;
+use self::earlier_rows::Suspects;
 pub(crate) use self::remembered::ActiveResponses;
 use crate::rehearsal::{Rehearsed, Unfinished, declared};
 use crate::replay::{ANSWERS, TIMER};
@@ -80,7 +82,9 @@ impl Trial<'_> {
         let tried = self.comparer(&mut remembered, active, review).try_remembered(self);
         note_end(tried, "the remembered requests", review);
         let calls_end = remembered.mark();
-        note_end(self.try_rewinds(active, review), "the commands on their earlier rows", review);
+        let mut suspects = Suspects::new();
+        let tried = self.try_rewinds(active, &mut suspects, review);
+        note_end(tried, "the commands on their earlier rows", review);
 
         let tried = self.comparer(&mut remembered, active, review).try_timers(self.bounds);
         note_end(tried, "the pending timers", review);
@@ -93,7 +97,8 @@ impl Trial<'_> {
             (Part::RememberedCalls, calls_end, &remembered),
             (Part::Timers, remembered.mark(), &remembered),
         ];
-        self.check_invariant(&ends, entries, active, review)
+        self.check_invariant(&ends, entries, active, review)?;
+        self.judge_rewinds(&suspects, active, review)
     }
 
     fn comparer<'a>(

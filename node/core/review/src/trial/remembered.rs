@@ -13,12 +13,12 @@ use balsa_protocol::command::{Alarm, Call, command::Kind};
 
 use super::branch::Branch;
 use super::compare::{Comparer, End, Pair};
+use super::earlier_rows::Rewound;
 use super::{TRAPS_ENOUGH, Trial, query};
 use crate::rehearsal::Unfinished;
 use crate::replay::{self, TIMER, outcome};
-use crate::rewind::schema_of;
 use crate::score::Gap;
-use crate::{Bounds, Candidate, Review, Rewind, Stage};
+use crate::{Bounds, Candidate, Rewind, Stage};
 
 /// A method's further requests are left out after this much fuel, which is about two seconds.
 const METHOD_FUEL: u64 = 4_000_000_000;
@@ -39,9 +39,10 @@ pub(crate) struct ActiveResponses {
     /// The commands, and then the queries, each with its response.
     calls: Vec<(Call, End)>,
     /// The methods with a command that has written nothing on today's rows.
-    ending_early: BTreeSet<String>,
-    /// Commands that have succeeded on their earlier rows, each with its response.
-    rewinds: Vec<(Rewind, End)>,
+    pub(super) ending_early: BTreeSet<String>,
+    /// The methods with a command that has written there.
+    pub(super) writing: BTreeSet<String>,
+    pub(super) rewound: Vec<Rewound>,
     /// How many calls were left out, and why the calls or the timers have ended early.
     gaps: Vec<Gap>,
     unfinished: Option<String>,
@@ -51,18 +52,18 @@ pub(crate) struct ActiveResponses {
 
 /// What the remembered calls of one method have used.
 #[derive(Default)]
-struct Spent {
+pub(super) struct Spent {
     calls: u64,
     fuel: u64,
 }
 
 impl Spent {
-    fn add(&mut self, end: &End) {
+    pub(super) fn add(&mut self, end: &End) {
         self.calls += 1;
         self.fuel += end.fuel;
     }
 
-    fn is_enough(&self) -> bool {
+    pub(super) fn is_enough(&self) -> bool {
         self.calls >= METHOD_CALLS_MIN && self.fuel >= METHOD_FUEL
     }
 }
@@ -83,7 +84,8 @@ impl ActiveResponses {
             has_clients: calls.is_some(),
             calls: Vec::new(),
             ending_early: BTreeSet::new(),
-            rewinds: Vec::new(),
+            writing: BTreeSet::new(),
+            rewound: Vec::new(),
             gaps: Vec::new(),
             unfinished: None,
             has_failing_timer: false,
@@ -96,7 +98,8 @@ impl ActiveResponses {
                 || candidate.module.method(&call.method).is_some()
         });
         let ran = responses.run(real, start, calls, bounds);
-        let ran = ran.and_then(|()| responses.run_rewinds(start, rewinds, bounds));
+        let ran =
+            ran.and_then(|()| responses.run_rewinds(&responses.fork_of(start)?, rewinds, bounds));
         responses.unfinished = ran.err().map(|Unfinished(why)| why);
         responses
     }
@@ -130,8 +133,9 @@ impl ActiveResponses {
             spent.add(&end);
             let has_written =
                 matches!(end.outcome, Outcome::Ok(_)) && branch.tally().written_bytes > 0;
-            if self.kind_of(&call) == Some(MethodKind::Command) && !has_written {
-                self.ending_early.insert(call.method.clone());
+            if self.kind_of(&call) == Some(MethodKind::Command) {
+                let methods = if has_written { &mut self.writing } else { &mut self.ending_early };
+                methods.insert(call.method.clone());
             }
             self.calls.push((call, End { detail: None, ..end.shortened() }));
         }
@@ -143,38 +147,6 @@ impl ActiveResponses {
             ControlFlow::Continue(())
         })
         .map(drop)
-    }
-
-    /// Only for methods that have ended early. Each command gets its own copy, on which the other
-    /// rows are still those of today.
-    fn run_rewinds(
-        &mut self,
-        start: &View,
-        rewinds: Vec<Rewind>,
-        bounds: &Bounds,
-    ) -> Result<(), Unfinished> {
-        let unspent = |method: &String| (method.clone(), Spent::default());
-        let mut spent: BTreeMap<_, _> = self.ending_early.iter().map(unspent).collect();
-
-        let fork = self.fork_of(start)?;
-        for rewind in rewinds {
-            let served = self.registry.resolve(&rewind.call.method);
-            let fits = served.is_some_and(|(_, active, _)| rewind.fits(&active.module));
-            let spent = spent.get_mut(&rewind.call.method);
-            let Some(spent) = spent.filter(|spent| fits && !spent.is_enough()) else { continue };
-            (bounds.watcher)(Stage::Calling(0), false).map_err(Unfinished)?;
-
-            let mut branch = Branch::of_own_entries(&fork)?;
-            branch.rewind(&rewind)?;
-            let Some(end) = End::of_reply(&run_command(&rewind.call, &mut branch)?) else {
-                continue;
-            };
-            spent.add(&end);
-            if matches!(end.outcome, Outcome::Ok(_)) {
-                self.rewinds.push((rewind, end.shortened()));
-            }
-        }
-        Ok(())
     }
 
     /// A new copy of `view`, on which the active version serves.
@@ -235,26 +207,6 @@ impl ActiveResponses {
     }
 }
 
-impl Trial<'_> {
-    /// Not after a migration, since the earlier rows would lack what it has done.
-    pub(super) fn try_rewinds(
-        &self,
-        active: &ActiveResponses,
-        review: &mut Review,
-    ) -> Result<(), Unfinished> {
-        let has_same_schema = schema_of(&active.module) == schema_of(&self.candidate.module);
-        if self.rehearsed.has_changed_rows || !has_same_schema {
-            return Ok(());
-        }
-        for (rewind, real) in &active.rewinds {
-            let mut branch = Branch::of_own_entries(&self.rehearsed.fork)?;
-            branch.rewind(rewind)?;
-            self.comparer(&mut branch, active, review).try_call(&rewind.call, real, self)?;
-        }
-        Ok(())
-    }
-}
-
 impl Comparer<'_> {
     pub(super) fn try_remembered(&mut self, trial: &Trial<'_>) -> Result<(), Unfinished> {
         let active = self.active;
@@ -267,7 +219,12 @@ impl Comparer<'_> {
     }
 
     /// `real` is the active version's response to `call`.
-    fn try_call(&mut self, call: &Call, real: &End, trial: &Trial<'_>) -> Result<(), Unfinished> {
+    pub(super) fn try_call(
+        &mut self,
+        call: &Call,
+        real: &End,
+        trial: &Trial<'_>,
+    ) -> Result<(), Unfinished> {
         let active = self.active;
         let has_run = !matches!(real.outcome, Outcome::Refused(_));
         let is_needed = has_run && self.review.score.traps_of(&call.method) < TRAPS_ENOUGH;
@@ -320,7 +277,7 @@ impl Comparer<'_> {
     }
 }
 
-fn run_command(call: &Call, branch: &mut Branch) -> Result<Reply, HostFault> {
+pub(super) fn run_command(call: &Call, branch: &mut Branch) -> Result<Reply, HostFault> {
     let time_ms = branch.view().progress().time_ms + 1;
     branch.apply_own(Kind::Call(call.clone()), time_ms)
 }
