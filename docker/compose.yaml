@@ -13,13 +13,14 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
+  # A closed cluster requires this anyway. Volumes from 0.5.0 or earlier hold an open one.
   environment:
     BALSA_TLS__PEERS: required
   depends_on:
     certs: { condition: service_completed_successfully }
 
 services:
-  # Creates a CA and a certificate for all nodes. Each `up` renews the certificate.
+  # Creates a CA once, and at each `up` a certificate for all nodes, which lasts as long as the CA.
   certs:
     image: balsa-client:0.6.0
     # Builds the image for the client too.
@@ -64,7 +65,7 @@ services:
       args: [BALSA_COMMIT]
     # The node's name.
     hostname: balsa-0
-    # Only for programs on this host. The peer port is closed.
+    # Only for programs on this host. The peer port is not published.
     ports: ["127.0.0.1:6000:6000", "127.0.0.1:6080:6080"]
     volumes:
       - data-0:/var/lib/balsa
@@ -91,10 +92,8 @@ services:
     image: balsa-client:0.6.0
     environment:
       BALSA_ENDPOINTS: balsa-0:6000,balsa-1:6000,balsa-2:6000
-      BALSA_CA: /etc/balsa-tls/ca.crt
-      # The nodes' certificate, for operators' commands such as `balsa module push`.
-      BALSA_CERT: /etc/balsa-tls/tls.crt
-      BALSA_KEY: /etc/balsa-tls/tls.key
+      # The nodes' certificate, which may call all modules and run operators' commands.
+      BALSA_CREDENTIALS: /etc/balsa-tls
     volumes: ["node-tls:/etc/balsa-tls:ro"]
     # Repeats a failed check.
     restart: unless-stopped

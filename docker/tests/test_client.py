@@ -20,7 +20,7 @@ def start(tmp_path):
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
 
-    def start(*codes):
+    def start(*codes, **variables):
         script = (ROOT / "docker/check-then-stay").read_text()
         assert "\nchecked=/tmp/checked\n" in script
         program("script", script.replace("/tmp/checked", str(tmp_path / "checked")))
@@ -34,7 +34,8 @@ def start(tmp_path):
         program("sleep", '#!/bin/sh\n[ "$1" -lt 10 ] || exec /bin/sleep 600\n')
         process = subprocess.Popen(
             ["sh", tmp_path / "script", "--values", "8"],
-            env={"PATH": f"{tmp_path}:{os.environ['PATH']}", "BALSA_ENDPOINTS": "balsa:6000"},
+            env={"PATH": f"{tmp_path}:{os.environ['PATH']}", "BALSA_ENDPOINTS": "balsa:6000"}
+            | variables,
             stdout=subprocess.PIPE,
             text=True,
             start_new_session=True,
@@ -68,4 +69,15 @@ def test_it_exits_if_the_check_finds_an_error(start, tmp_path):
     out, _ = process.communicate(timeout=TIMEOUT_S)
     assert process.returncode == 1
     assert out.endswith("==> the check failed with exit code 1\n")
+    assert not (tmp_path / "checked").exists()
+
+
+@pytest.mark.parametrize("has_ca", [False, True])
+def test_a_denied_check_is_expected_only_without_the_ca(start, tmp_path, has_ca):
+    if has_ca:
+        (tmp_path / "ca.crt").touch()
+    process = start(3, 5, BALSA_CREDENTIALS=str(tmp_path))
+    out, _ = process.communicate(timeout=TIMEOUT_S)
+    assert process.returncode == 5
+    assert ("this container restarts" in out) != has_ca
     assert not (tmp_path / "checked").exists()

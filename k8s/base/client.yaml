@@ -43,6 +43,9 @@ spec:
                   fieldPath: metadata.namespace
             - name: BALSA_ENDPOINTS
               value: "balsa.$(POD_NAMESPACE).svc.cluster.local.:6000"
+            # With ca.crt in this directory, `balsa` uses TLS and sends the token.
+            - name: BALSA_CREDENTIALS
+              value: /etc/balsa
           # The check has passed.
           readinessProbe:
             exec:
@@ -76,7 +79,7 @@ spec:
           emptyDir:
             sizeLimit: 256Mi
         # The servers' CA, once the Secret exists, and a token for this pod's ServiceAccount.
-        # `balsa` uses them if BALSA_CA and BALSA_TOKEN_FILE are set (docs/operating/security.md).
+        # Your application's pods need the same volume (docs/operating/security.md).
         - name: identity
           projected:
             sources:
@@ -88,5 +91,6 @@ spec:
                       path: ca.crt
               - serviceAccountToken:
                   audience: balsa
-                  expirationSeconds: 3600
+                  # Outlasts an outage of Kubernetes' API by hours.
+                  expirationSeconds: 86400
                   path: token

@@ -4,6 +4,7 @@ kind: Kustomization
 
 resources:
   - serviceaccount.yaml
+  - rbac.yaml
   - services.yaml
   - statefulset.yaml
   - poddisruptionbudget.yaml

@@ -1,4 +1,5 @@
-# Restricts connections to the servers. Without TLS, nothing else protects the peer port.
+# Restricts connections to the servers. A closed cluster also refuses strangers by itself. In an
+# open one (docs/operating/security.md#close-an-open-cluster), this may be the only protection.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

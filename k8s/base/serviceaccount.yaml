@@ -1,5 +1,5 @@
-# Servers and clients do not use the Kubernetes API. With their own account, they do not get the
-# rights of `default`.
+# For the servers and the client, which so do not get the rights of `default`. Only the servers
+# mount a token for Kubernetes' API.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

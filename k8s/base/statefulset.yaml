@@ -80,6 +80,16 @@ spec:
               value: "{name}.balsa-headless.$(POD_NAMESPACE).svc.cluster.local.:6000"
             - name: BALSA_NODE__ADVERTISE_PEER_ADDR
               value: "{name}.balsa-headless.$(POD_NAMESPACE).svc.cluster.local.:6001"
+            - name: SERVER_POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            # The node reads this claim, and so notices a volume that was restored from a snapshot.
+            - name: BALSA_VOLUME_CLAIM
+              value: data-$(SERVER_POD_NAME)
+            # A node that needs certificates and has none creates this Secret, and balsa-tls-ca.
+            - name: BALSA_TLS_SECRET
+              value: balsa-tls
           ports:
             - name: client
               containerPort: 6000
@@ -145,11 +155,14 @@ spec:
             - name: modules-d
               mountPath: /etc/balsa/modules.d
               readOnly: true
+            - name: api-token
+              mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+              readOnly: true
       volumes:
         - name: config
           configMap:
             name: balsa
-        # Empty until `balsa cert secret` or overlays/cert-manager creates this Secret.
+        # Empty until a server, `balsa cert secret` or overlays/cert-manager creates this Secret.
         - name: tls
           secret:
             secretName: balsa-tls
@@ -175,6 +188,18 @@ spec:
               - configMap: {name: balsa-modules-3, optional: true}
               - configMap: {name: balsa-modules-2, optional: true}
               - configMap: {name: balsa-modules-1, optional: true}
+        # For the Role in rbac.yaml, and for the keys that verify clients' tokens.
+        # automountServiceAccountToken would also give this token to injected sidecars, and many
+        # clusters have a policy against that setting.
+        - name: api-token
+          projected:
+            sources:
+              - serviceAccountToken: {path: token, expirationSeconds: 3600}
+              - configMap:
+                  name: kube-root-ca.crt
+                  items: [{key: ca.crt, path: ca.crt}]
+              - downwardAPI:
+                  items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]
   # The volumes remain when pods or the StatefulSet are deleted.
   volumeClaimTemplates:
     - metadata:

@@ -2,7 +2,7 @@
 # start.sh [--binary FILE] [--fewer]: builds the images, creates a kind cluster and a registry if
 # there are none, pushes the images, deploys, and shows the client's check of the cluster.
 #
-# The servers of a new cluster require TLS of each other (docs/operating/tls.md#a-new-cluster).
+# A new cluster is closed: its servers create their certificates (docs/operating/security.md).
 #
 # Run again, it deploys what has changed in the images and manifests, and rollout.sh restarts one
 # server at a time. Modules of swap-module.sh are replaced by those in the manifests.
@@ -62,44 +62,6 @@ replace_image() {
     done
 }
 
-# As the chart's Job does. A cluster that has servers or volumes keeps its TLS modes, and so does an
-# overlay that brings its own Secret or cert-manager's Certificate.
-provision_tls() {
-    found=$(kube get statefulsets,persistentvolumeclaims --output name)
-    ! printf '%s\n' "$found" | grep -Eq '/(balsa|data-balsa-[0-9])$' || return 0
-    ! printf '%s\n' "$manifests" | grep -Eqx '  (name|secretName): balsa-tls' || return 0
-    say "a new cluster: its servers will require TLS of each other"
-    found=$(kube get secret balsa-tls --ignore-not-found --output name)
-    if [ -n "$found" ]; then
-        kube patch secret balsa-tls --type merge --patch '{"data": {"peers-required": ""}}'
-        return
-    fi
-
-    space=${namespace:-$(kube config view --minify --output 'jsonpath={..namespace}')}
-    hosts=
-    for domain in '' .svc .svc.cluster.local; do
-        for service in balsa '*.balsa-headless'; do
-            hosts=$hosts,$service.${space:-default}$domain
-        done
-    done
-    name=$(printf '%s\n' "$manifests" | awk -F "[\"']" '
-        /^    \[/ { is_cluster = /^    \[cluster]/ }
-        is_cluster && /^ +name *=/ { print $2; exit }')
-
-    tls=$(mktemp -d)
-    trap 'rm -rf "$tls"' EXIT
-    # shellcheck disable=SC2016 # for the shell in the container
-    $DOCKER run --rm "balsa-client:$version" \
-        sh -c 'balsa cert provision "$@" >&2 && tar -cC tls .' \
-        sh --cluster "${name:-balsa}" --name "${hosts#,}" >"$tls/all.tar"
-    tar -xf "$tls/all.tar" -C "$tls"
-    # Not with `apply`, so that a later one, with a renewed certificate, keeps `peers-required`.
-    kube delete secret balsa-tls-ca --ignore-not-found
-    kube create secret generic balsa-tls-ca --from-file "$tls/ca.crt,$tls/ca.key"
-    kube create secret generic balsa-tls --type kubernetes.io/tls \
-        --from-file "$tls/ca.crt,$tls/tls.crt,$tls/tls.key,$tls/peers-required"
-}
-
 # The options of the scripts that this one calls.
 set -- --context "$context"
 [ -z "$timeout_given" ] || set -- "$@" --timeout "$timeout"
@@ -117,7 +79,6 @@ push balsa-client
 images="$images
 $(replace_image balsa-client)"
 
-provision_tls
 say "deploying $overlay"
 # kustomize accepts only relative paths.
 cat >"$deployed/kustomization.yaml" <<-YAML

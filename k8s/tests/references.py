@@ -13,6 +13,7 @@ RESTORE = {"app.kubernetes.io/name": "balsa", "app.kubernetes.io/component": "re
 ADDRESSES = {"client": "client_addr", "peer": "peer_addr", "http": "http_addr"}
 NODES_MAX = 9
 TOKEN_PATH = "/var/run/secrets/kubernetes.io/serviceaccount"
+ONLY_FOR_SERVE = {"SERVER_POD_NAME", "BALSA_VOLUME_CLAIM", "BALSA_TLS_SECRET"}
 IN_THE_IMAGE = {"/usr/local/share/balsa/modules/etcd.wasm"}
 
 
@@ -56,11 +57,12 @@ def problems(objects):
     check_ports(o, server, toml)
     check_files(o, server, config, toml)
     check_tls(o, server, client, toml)
+    check_role(o, server)
     check_numbers(o, statefulset, toml)
     check_addresses(o, statefulset, server, client)
     backups = [each["spec"]["jobTemplate"]["spec"]["template"] for each in o.of("CronJob")]
     for pod in backups:
-        check_backup(o, pod, client)
+        check_backup(o, pod, client, server)
     for pod in o.of("Pod"):
         check_restore(o, pod, statefulset, server)
     for certificate in o.of("Certificate"):
@@ -245,14 +247,41 @@ def check_tls(o, server, client, toml):
         for key in ["clients", "peers"]
     )
     waits = not secret_of(server).get("optional", False)
-    needs = "required" in [clients, peers]
-    o.expect(waits == needs, "the Secret is optional if TLS is, and only then")
-    uses_tls = "BALSA_CA" in environment(client)
-    o.expect(uses_tls == (clients == "required"), "the client has BALSA_CA only if it needs TLS")
-    [identity] = [each for each in client["spec"]["volumes"] if "projected" in each]
-    sources = identity["projected"]["sources"]
-    name = secret_of(server)["secretName"]
-    o.expect(sources[0]["secret"]["name"] == name, f"the client's CA is not from {name}")
+    name, created = secret_of(server)["secretName"], environment(server).get("BALSA_TLS_SECRET")
+    o.expect(created in (None, name), "the servers create a Secret that they do not mount")
+    needs = "required" in [clients, peers] and not created
+    o.expect(waits == needs, "pods wait only for a Secret that they need and do not create")
+    check_credentials(o, client, name)
+
+
+def check_credentials(o, pod, secret):
+    """A client has the servers' CA but not their key, and a token that only Balsa accepts."""
+    [identity] = [each for each in pod["spec"]["volumes"] if "projected" in each]
+    mounts = {mount["name"]: mount["mountPath"] for mount in container_of(pod)["volumeMounts"]}
+    directory = environment(pod).get("BALSA_CREDENTIALS", "")
+    o.expect(directory == mounts.get(identity["name"]), "BALSA_CREDENTIALS is not the mount")
+    authority, token, *_ = identity["projected"]["sources"]
+    expected = {"name": secret, "optional": True, "items": [{"key": "ca.crt", "path": "ca.crt"}]}
+    o.expect(authority["secret"] == expected, f"a client does not get just the CA of {secret}")
+    expected = {"audience": "balsa", "expirationSeconds": 86400, "path": "token"}
+    o.expect(token["serviceAccountToken"] == expected, f"a client's token is not {expected}")
+
+
+def check_role(o, server):
+    """The servers may create their Secrets, and read no others."""
+    paths = [mount["mountPath"] for mount in container_of(server)["volumeMounts"]]
+    o.expect(TOKEN_PATH in paths, "the servers have no token for Kubernetes' API")
+    role, binding = o.get("Role", "balsa"), o.get("RoleBinding", "balsa")
+    if not (role and binding):
+        return
+    account = {"kind": "ServiceAccount", "name": server["spec"]["serviceAccountName"]}
+    is_bound = binding["roleRef"]["name"] == "balsa" and account in binding["subjects"]
+    o.expect(is_bound, "the servers do not have the Role")
+    name = environment(server).get("BALSA_TLS_SECRET")
+    rules = [rule for rule in role["rules"] if "secrets" in rule["resources"]]
+    rights = [(rule["verbs"], rule.get("resourceNames")) for rule in rules]
+    expected = [(["get"], [name, f"{name}-ca"]), (["create"], None)] if name else []
+    o.expect(rights == expected, f"the rights for Secrets are not {expected}")
 
 
 def check_certificate(o, certificate, server, toml):
@@ -303,9 +332,11 @@ def check_addresses(o, statefulset, server, client):
         o.expect(after and "$(" not in before, "POD_NAMESPACE is not defined before its use")
 
 
-def check_backup(o, pod, client):
-    """The CronJob in k8s/overlays/backup, which connects as the client does."""
+def check_backup(o, pod, client, server):
+    """The CronJob in k8s/overlays/nightly-backup, which connects as the client does."""
     check_pod(o, pod)
+    check_credentials(o, pod, secret_of(server)["secretName"])
+    o.expect(pod["spec"]["serviceAccountName"] == "balsa-backup", "CronJob: it shares its account")
     o.expect(has_labels(pod["metadata"]["labels"], BACKUP), "CronJob: the NetworkPolicy rejects it")
     container = container_of(pod)
     for key in ["image", "env", "securityContext"]:
@@ -326,7 +357,12 @@ def check_restore(o, pod, statefulset, server):
     o.expect(spec.get("restartPolicy") == "Never", "Pod: it would restart without a backup")
     user = server["spec"]["securityContext"]
     o.expect(spec["securityContext"] == user, "Pod: the user is not that of the servers")
-    expected = container_of(server)
+    # Only a running server calls Kubernetes' API.
+    expected = dict(container_of(server))
+    expected["env"] = [it for it in expected["env"] if it["name"] not in ONLY_FOR_SERVE]
+    expected["volumeMounts"] = [
+        it for it in expected["volumeMounts"] if it["mountPath"] != TOKEN_PATH
+    ]
     for key in ["image", "env", "securityContext"]:
         o.expect(container[key] == expected[key], f"Pod: {key} is not that of the servers")
     mounts = [mount for mount in container["volumeMounts"] if mount["name"] != "backups"]

@@ -48,7 +48,7 @@ def test_only_the_job_restores_and_has_the_key_while_no_server_runs(stages):
 
 
 def files_of(pod):
-    """Its mounts, without the token with which only a server reads its volume claim."""
+    """Its mounts, without the token with which only a server calls Kubernetes' API."""
     return [it for it in container_of(pod)["volumeMounts"] if it["mountPath"] != TOKEN_PATH]
 
 
@@ -97,7 +97,7 @@ def test_only_the_recipe_gives_the_servers_an_account_of_their_own(tool, request
         after = by_name(yaml.load_all(text, yaml.CSafeLoader))
     backup = by_name(rendered("overlays/nightly-backup"))
     # Users' cloud roles and access rules name this account.
-    assert set(accounts(before | backup).values()) == {"balsa"}
+    assert set(accounts(before).values()) == {"balsa"}
     expected = accounts(before | backup) | {"StatefulSet/balsa": "balsa-server"}
     assert accounts(after | backup) == expected
     assert problems(list(after.values())) == []

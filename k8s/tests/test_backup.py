@@ -4,10 +4,9 @@ import os
 import re
 import subprocess
 
-import pytest
 from conftest import ROOT, pod_of, rendered
 
-SCRIPT = ROOT / "k8s/overlays/backup/backup.sh"
+SCRIPT = ROOT / "k8s/overlays/nightly-backup/backup.sh"
 
 
 def test_the_newest_backups_are_kept_and_a_failed_one_deletes_nothing(tmp_path):
@@ -44,32 +43,15 @@ def mounted(overlay, secrets):
     [job] = [it for it in rendered(overlay) if it["kind"] == "CronJob"]
     [volume] = [it for it in pod_of(job)["spec"]["volumes"] if {"secret", "projected"} & set(it)]
     whole = [{"path": name} for name in ["ca.crt", "tls.crt", "tls.key"]]
-    sources = [it["secret"] for it in volume["projected"]["sources"]]
+    sources = [it["secret"] for it in volume["projected"]["sources"] if "secret" in it]
     present = [it for it in sources if it["name"] in secrets]
     assert all(it["optional"] for it in sources)
     return {item["path"]: it["name"] for it in present for item in it.get("items", whole)}
 
 
-@pytest.mark.parametrize(
-    ("overlay", "secrets", "key", "says"),
-    [
-        (documented_overlay(), [], None, ""),
-        (documented_overlay(), ["balsa-tls"], None, "error"),
-        (documented_overlay(), ["balsa-tls", "balsa-backup-tls"], "balsa-backup-tls", ""),
-        ("overlays/backup", ["balsa-tls"], "balsa-tls", "warning"),
-        ("overlays/backup", ["balsa-tls", "balsa-backup-tls"], "balsa-backup-tls", ""),
-    ],
-)
-def test_only_existing_installations_get_the_servers_key(tmp_path, overlay, secrets, key, says):
-    files = mounted(overlay, secrets)
-    assert files.get("tls.key") == key
-    for name in files:
-        (tmp_path / name).touch()
-    (tmp_path / "balsa").write_text('#!/bin/sh\necho "$@"\n')
-    (tmp_path / "balsa").chmod(0o755)
-    script = SCRIPT.read_text().replace("/etc/balsa-tls", ".")
-    options = {"cwd": tmp_path, "env": {"PATH": f"{tmp_path}:{os.environ['PATH']}"}, "text": True}
-    ran = subprocess.run(["sh", "-c", script, "sh", ".", "3"], capture_output=True, **options)
-    assert ran.stderr.partition(":")[0] == says
-    assert (ran.returncode == 0) == ("backup" in ran.stdout) == (says != "error")
-    assert ("--key" in ran.stdout) == (key is not None)
+def test_the_job_never_gets_the_servers_key():
+    overlay = documented_overlay()
+    assert mounted(overlay, []) == {}
+    assert mounted(overlay, ["balsa-tls"]) == {"ca.crt": "balsa-tls"}
+    own = dict.fromkeys(["tls.crt", "tls.key"], "balsa-backup-tls")
+    assert mounted(overlay, ["balsa-tls", "balsa-backup-tls"]) == {"ca.crt": "balsa-tls"} | own

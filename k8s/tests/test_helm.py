@@ -9,7 +9,7 @@ import tomllib
 
 import pytest
 import yaml
-from conftest import ROOT, rendered, rendered_with
+from conftest import ROOT, rendered
 from references import container_of, environment, problems
 from test_references import VERSION
 from test_schemas import problem
@@ -76,10 +76,7 @@ def modules_of(objects):
 @pytest.mark.parametrize("rollout", [False, True])
 def test_the_defaults_equal_the_manifests(render, rollout):
     release = render(rollout={"enabled": rollout})
-    base = by_name(rendered_with("base", "overlays/volume-identity"))
-    # Hooks that create the certificates of a new cluster, which a plain apply cannot do.
-    for kind in ["ServiceAccount", "Role", "RoleBinding", "Job"]:
-        del release[f"{kind}/balsa-provision"]
+    base = by_name(rendered("base"))
     if rollout:
         base |= by_name(rendered("overlays/rollout"))
         # Helm starts and deletes the Job as a hook, and keeps one that has failed.
@@ -229,7 +226,8 @@ def test_another_release_shares_no_name_selector_or_address(render):
     objects = render(release="shop", rollout={"enabled": True})
     assert toml_of(objects, "shop-balsa")["cluster"]["name"] == "shop-balsa"
     assert container_of(objects["StatefulSet/shop-balsa"]["spec"]["template"]).pop("name")
-    shared = {key for key, text in leaves(objects) if "balsa" in text.replace("shop-balsa", "")}
+    named = [it for it in leaves(objects) if it != ("value", "/etc/balsa")]
+    shared = {key for key, text in named if "balsa" in text.replace("shop-balsa", "")}
     assert shared == {
         *("app.kubernetes.io/part-of", "helm.sh/chart", "kubectl.kubernetes.io/default-container"),
         *("audience", "balsa.toml", "image", "mountPath", "lib.sh", "rollout.sh"),
@@ -280,7 +278,7 @@ def test_values_reach_the_objects(render):
 
 def pods_of(objects):
     names = ["StatefulSet/balsa", "Deployment/balsa-client", "Job/balsa-rollout"]
-    return [objects[name]["spec"]["template"] for name in [*names, "Job/balsa-provision"]]
+    return [objects[name]["spec"]["template"] for name in names]
 
 
 def test_common_labels_reach_all_objects_and_pods_but_no_selector(render):
@@ -375,15 +373,23 @@ def test_a_published_chart_names_the_published_images(helm, tmp_path, monkeypatc
     assert images == {"registry.example.com/team/store", "registry.example.com/team/store-client"}
 
 
+@pytest.mark.parametrize("mode", ["optional", "required"])
 @pytest.mark.parametrize(
-    ("values", "has_job"),
+    ("tls", "secret"),
     [
-        ({"config": "tls.peers = 'optional'"}, True),
-        ({"tls": {"provision": None}}, True),
-        ({"tls": {"provision": False}}, False),
-        ({"config": "tls.peers = 'required'"}, False),
-        ({"config": "tls.peers = 'off'"}, False),
+        ({}, "balsa-tls"),
+        ({"provision": None}, "balsa-tls"),
+        ({"provision": False}, None),
+        ({"secretName": "mine"}, None),
     ],
 )
-def test_a_job_closes_optional_peers_unless_it_is_turned_off(render, values, has_job):
-    assert ("Job/balsa-provision" in render(**values)) == has_job
+def test_servers_create_their_secret_unless_the_user_brings_it(render, mode, tls, secret):
+    objects = render(tls=tls, config=f"tls.peers = '{mode}'")
+    assert problems(list(objects.values())) == []
+    server = objects["StatefulSet/balsa"]["spec"]["template"]
+    assert environment(server).get("BALSA_TLS_SECRET") == secret
+
+
+def test_the_client_uses_no_tls_at_a_port_that_has_none(render):
+    client = render(config="tls.clients = 'off'")["Deployment/balsa-client"]
+    assert "BALSA_CREDENTIALS" not in environment(client["spec"]["template"])

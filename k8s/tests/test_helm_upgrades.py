@@ -3,7 +3,6 @@
 import http.server
 import json
 import os
-import re
 import shutil
 import subprocess
 import threading
@@ -88,22 +87,6 @@ def annotations(each):
     return each["metadata"].get("annotations", {})
 
 
-def run_before_the_upgrade(ran):
-    assert ran.returncode == 0, ran.stderr
-    objects = yaml.load_all(ran.stdout, yaml.CSafeLoader)
-    hooks = [each for each in objects if "pre-upgrade" in annotations(each).get("helm.sh/hook", "")]
-    return sorted(each["kind"] for each in hooks)
-
-
-def test_the_attempt_after_a_failed_installation_runs_the_tls_job(upgrade):
-    assert run_before_the_upgrade(upgrade([])) == ["Job", "Role", "RoleBinding", "ServiceAccount"]
-
-
-@pytest.mark.parametrize("left", [["StatefulSet", "ConfigMap"], ["StatefulSet"], ["ConfigMap"]])
-def test_the_upgrade_of_an_existing_cluster_runs_no_tls_job(upgrade, left):
-    assert run_before_the_upgrade(upgrade(only(installed(), *left))) == []
-
-
 @pytest.mark.parametrize(
     ("stored", "wanted", "differs"),
     [
@@ -136,10 +119,7 @@ def step_in_argo_cd(each):
     return phase, said.get("argocd.argoproj.io/sync-wave", said.get("helm.sh/hook-weight", "0"))
 
 
-def test_the_values_in_the_manual_give_argo_cd_one_phase_and_one_wave(tmp_path):
-    manual = (ROOT / "docs/operating/helm.md").read_text()
-    values = tmp_path / "values.yaml"
-    values.write_text(re.search(r"^## Argo CD$.*?^```yaml\n(.*?)^```", manual, re.M | re.S)[1])
-    objects = installed("--values", values)
+def test_argo_cd_gets_one_phase_and_one_wave():
+    objects = installed("--set=rollout.enabled=true")
     assert only(objects, "Job")
     assert {step_in_argo_cd(each) for each in objects} == {("Sync", "0")}

@@ -11,13 +11,11 @@ from references import CLIENT, SERVER, problems
 # Overlays without a cluster of their own, and those that have the objects that they refer to.
 BESIDE = {
     "overlays/argocd": ["base"],
-    "overlays/backup": ["base"],
     "overlays/cert-manager": ["base"],
     "overlays/monitoring": ["base"],
     "overlays/nightly-backup": ["base"],
-    "overlays/restore": ["overlays/backup", "base"],
+    "overlays/restore": ["overlays/nightly-backup", "base"],
     "overlays/rollout": ["base"],
-    "overlays/volume-identity": ["base"],
     "restore": ["base"],
 }
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
@@ -84,7 +82,7 @@ def test_images_have_the_version_in_cargo_toml():
     assert images("base") == {name: f"{name}:{VERSION}" for name in names}
     assert images("overlays/production") == images("base")
     assert images("restore") == images("overlays/restore") == {"balsa": f"balsa:{VERSION}"}
-    assert images("overlays/backup") == {"balsa-client": f"balsa-client:{VERSION}"}
+    assert images("overlays/nightly-backup") == {"balsa-client": f"balsa-client:{VERSION}"}
     assert images("overlays/kind") == {name: f"localhost:5001/{name}:{VERSION}" for name in names}
     assert set(re.findall(r"^ARG VERSION=(.*)$", DOCKERFILE, re.MULTILINE)) == {VERSION}
 
@@ -132,9 +130,7 @@ def test_the_compose_file_fits_its_configuration_and_the_dockerfile():
     assert client["image"] == f"balsa-client:{VERSION}"
     assert client["environment"] == {
         "BALSA_ENDPOINTS": ",".join(f"{name}:6000" for name in nodes),
-        "BALSA_CA": f"{directory}/ca.crt",
-        "BALSA_CERT": f"{directory}/tls.crt",
-        "BALSA_KEY": f"{directory}/tls.key",
+        "BALSA_CREDENTIALS": directory,
     }
     assert client["volumes"] == [f"node-tls:{directory}:ro"]
     assert list(client["depends_on"]) == nodes
@@ -225,6 +221,8 @@ MISTAKES = [
 BACKUP = "CronJob balsa-backup spec jobTemplate spec template"
 BACKUP_MISTAKES = [
     (f"{BACKUP} metadata labels", CLIENT),
+    (f"{BACKUP} spec serviceAccountName", "balsa"),
+    (f"{BACKUP} spec volumes 2 projected sources 0 secret items", None),
     (f"{BACKUP} spec containers 0 image", "balsa-client:0"),
     (f"{BACKUP} spec containers 0 command 2", "/tmp"),
     (f"{BACKUP} spec containers 0 command 1", "/scripts/other.sh"),
@@ -239,7 +237,13 @@ TLS_MISTAKES = [
     (f"{POD} volumes 1 secret optional", None),
     (f"{CONTAINER} volumeMounts 2 mountPath", "/etc/other"),
     (f"{CLIENT_VOLUMES} 1 projected sources 0 secret name", "other"),
-    (TOML, ('clients = "optional"', 'clients = "required"')),
+    (f"{CLIENT_VOLUMES} 1 projected sources 0 secret items", None),
+    (f"{CLIENT_VOLUMES} 1 projected sources 1 serviceAccountToken audience", None),
+    (f"{CLIENT_CONTAINER} env 2 value", "/etc/other"),
+    (f"{CONTAINER} env 5 value", "other"),
+    (f"{CONTAINER} volumeMounts 5 mountPath", "/etc/other"),
+    ("Role balsa rules 1 resourceNames", None),
+    ("RoleBinding balsa subjects 0 name", "other"),
     (f"{CERTIFICATE} secretName", "other"),
     (f"{CERTIFICATE} uris", ["spiffe://other/node"]),
     (f"{CERTIFICATE} dnsNames", ["balsa"]),

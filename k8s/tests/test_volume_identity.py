@@ -10,14 +10,14 @@ from test_helm import by_name, chart, helm, render  # noqa: F401
 from test_schemas import problem
 
 
-@pytest.fixture(params=["production", "production with an account", "helm", "helm with an account"])
+@pytest.fixture(params=["base", "production with an account", "helm", "helm with an account"])
 def objects(request):
     has_account = "account" in request.param
     if request.param.startswith("helm"):
         render = request.getfixturevalue("render")
         return render(serviceAccount={"server": {"enabled": has_account}})
     components = ["overlays/archive/account"] if has_account else []
-    return by_name(rendered_with("overlays/production", *components))
+    return by_name(rendered_with("overlays/production" if has_account else "base", *components))
 
 
 def token_mounts(workload):
@@ -27,8 +27,8 @@ def token_mounts(workload):
 
 def test_each_server_names_its_claim_and_may_only_get_it(objects):
     servers = objects["StatefulSet/balsa"]
-    role = objects["Role/balsa-volume-identity"]
-    binding = objects["RoleBinding/balsa-volume-identity"]
+    role = objects["Role/balsa"]
+    binding = objects["RoleBinding/balsa"]
     assert problems(list(objects.values())) == []
     assert {problem(each, "1.28") for each in [servers, role, binding]} == {None}
 
@@ -43,7 +43,8 @@ def test_each_server_names_its_claim_and_may_only_get_it(objects):
 
     claims = [f"{template['metadata']['name']}-balsa-{ordinal}" for ordinal in range(9)]
     rule = {"apiGroups": [""], "resources": ["persistentvolumeclaims"], "verbs": ["get"]}
-    assert role["rules"] == [rule | {"resourceNames": claims}]
+    others = [each for each in role["rules"] if each["resources"] != ["secrets"]]
+    assert others == [rule | {"resourceNames": claims}]
     assert binding["roleRef"]["name"] == role["metadata"]["name"]
     account = pod_of(servers)["spec"]["serviceAccountName"]
     assert {"kind": "ServiceAccount", "name": account} in binding["subjects"]
@@ -68,19 +69,32 @@ def test_only_the_servers_have_a_token_for_the_api(objects):
                 assert "audience" in source.get("serviceAccountToken", {"audience": ""})
 
 
-def test_the_base_and_a_release_that_opts_out_need_no_permission(render):
-    opted_out = render(volumeIdentity={"enabled": False}, tls={"provision": False})
-    for objects in [by_name(rendered("base")), opted_out]:
-        assert [name for name in objects if name.startswith("Role")] == []
-        assert token_mounts(objects["StatefulSet/balsa"]) == []
-        assert "BALSA_VOLUME_CLAIM" not in json.dumps(objects)
+def test_a_release_that_opts_out_needs_no_role_and_can_still_verify_tokens(render):
+    objects = render(volumeIdentity={"enabled": False}, tls={"provision": False})
+    assert [name for name in objects if name.startswith("Role")] == []
+    assert token_mounts(objects["StatefulSet/balsa"]) == ["api-token"]
+    assert "BALSA_VOLUME_CLAIM" not in json.dumps(objects)
 
 
-@pytest.mark.parametrize("values", [{"tls": {"provision": False}}, {"config": "tls.peers = 'off'"}])
-def test_a_release_without_roles_gets_one_only_if_it_asks(render, values):
-    assert [name for name in render(**values) if name.startswith("Role")] == []
-    for asks in [{"volumeIdentity": {"enabled": True}}, {"rollout": {"enabled": True}}]:
-        assert "Role/balsa-volume-identity" in render(**values, **asks)
+def test_a_release_without_volume_identity_may_read_no_claim(render):
+    objects = render(volumeIdentity={"enabled": False})
+    assert problems(list(objects.values())) == []
+    assert "persistentvolumeclaims" not in json.dumps(objects["Role/balsa"])
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"tls": {"provision": False}},
+        {"config": "tls.peers = 'off'"},
+        {"config": "tls.peers = 'required'"},
+        {"volumeIdentity": {"enabled": None}},
+    ],
+)
+def test_volume_identity_is_on_unless_it_is_turned_off(render, values):
+    objects = render(**values)
+    assert objects["Role/balsa"]["rules"][0]["resources"] == ["persistentvolumeclaims"]
+    assert "BALSA_VOLUME_CLAIM" in environment(pod_of(objects["StatefulSet/balsa"]))
 
 
 @pytest.mark.parametrize("path", [TOKEN_PATH, f"{TOKEN_PATH}/"])

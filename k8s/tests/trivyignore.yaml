@@ -21,5 +21,12 @@ misconfigurations:
     paths: ["overlays-rollout.yaml", "overlays-argocd.yaml"]
     statement: The Job runs `balsa status` in the servers.
   - id: KSV-0036
-    paths: ["overlays-production.yaml"]
-    statement: The servers read their own volume claims. Their Role allows nothing else.
+    paths: ["*.yaml"]
+    statement: >-
+      The servers read their volume claims and create their certificates. test_volume_identity.py
+      checks that the client and the backup job have no token for Kubernetes' API.
+  - id: KSV-0113
+    paths: ["*.yaml"]
+    statement: >-
+      The servers create their two Secrets. references.py checks that they may read no other, and
+      change none.

@@ -1,5 +1,4 @@
-# With these defaults, a release named `balsa` equals k8s/base, with TLS between the nodes and with
-# k8s/overlays/volume-identity.
+# With these defaults, a release named `balsa` equals k8s/base.
 # The manifests call nodes "servers". docs/operating/helm.md has examples.
 
 # --- Files: nodes reload these without a restart --------------------------------------------------
@@ -54,16 +53,19 @@ storage:
   className: ""
 
 # Each node reads its own PersistentVolumeClaim, and so notices a volume that was restored from a
-# snapshot (docs/operating/snapshots.md). This adds a Role, and a token for the nodes' container.
-# We recommend `enabled: true`. By default, this is on only if the release has a Role anyway: that of
-# the Job for `tls.provision`, or that of `rollout`.
-volumeIdentity: {}
+# snapshot (docs/operating/snapshots.md).
+#
+# This and `tls.provision` need a Role. If you may not create Roles, set both to false, and create
+# the Secret yourself (docs/operating/helm.md#tls).
+volumeIdentity:
+  enabled: true
 
 tls:
-  # A Secret with tls.crt, tls.key and ca.crt. Default: NAME-tls. `[tls]` in `config` has the modes.
+  # Your own Secret with tls.crt, tls.key and ca.crt, which the nodes never create. Default:
+  # NAME-tls. `[tls]` in `config` has the modes.
   secretName: ""
-  # Before the installation, a Job makes a new cluster require TLS between its nodes.
-  # With Argo CD, set this to false after the first sync (docs/operating/helm.md#argo-cd).
+  # A node that needs certificates and has none creates the Secrets NAME-tls and NAME-tls-ca. With
+  # false, the nodes of a new cluster wait until you create NAME-tls.
   provision: true
 
 targets:
@@ -78,8 +80,7 @@ podAnnotations: {}
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
-# Nodes need this token only to get the public keys of Kubernetes' issuer
-# (docs/operating/security.md#pods). With volumeIdentity, they have a token already.
+# Only for sidecars: the nodes' container always has a token for Kubernetes' API.
 automountServiceAccountToken: false
 
 # --- Archive: docs/operating/kubernetes-archives.md -----------------------------------------------

@@ -15,7 +15,7 @@ spec:
   isCA: true
   commonName: balsa
   secretName: balsa-ca
-  # Ten years.
+  # Ten years; cert-manager renews it.
   duration: 87600h
   privateKey:
     algorithm: ECDSA

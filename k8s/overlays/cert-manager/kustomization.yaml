@@ -1,5 +1,9 @@
-# Lets cert-manager issue and renew the certificate in the Secret `balsa-tls`. Apply it beside the
-# base or another overlay, in the same namespace: kubectl apply -k k8s/overlays/cert-manager
+# Lets cert-manager issue and renew the certificate in the Secret `balsa-tls`. Apply it before the
+# base or another overlay, in the same namespace. Otherwise a server creates that Secret, and the
+# servers and clients lose contact for a while when cert-manager replaces the CA.
+#
+#   kubectl apply -k k8s/overlays/cert-manager
+#   kubectl wait --for=condition=Ready certificate/balsa
 #
 # The certificate contains the namespace `default`. For another one:
 #

@@ -1,7 +1,8 @@
 # etcd's API at balsa:6000, instead of the key/value store: kubectl apply -k k8s/overlays/etcd
 #
 # For programs in this cluster. The cluster's own etcd cannot be a StatefulSet
-# (docs/operating/etcd.md).
+# (docs/operating/etcd.md). A new cluster is closed, so etcd's clients need a credential and an
+# access rule, as that page describes.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 

@@ -1,8 +1,13 @@
 # A backup each night, by a job that never gets the servers' private key. Apply it beside the base
 # or another overlay, in the same namespace: kubectl apply -k k8s/overlays/nightly-backup
 #
-# If the Secret `balsa-tls` exists, the job needs a certificate of its own, in `balsa-backup-tls`
-# (docs/operating/backups.md). It uses TLS then, so neither `clients` nor `peers` may be "off".
+# The job needs this access rule in balsa.toml (docs/operating/backups.md#every-night):
+#
+#   [[allow]]
+#   who = ["serviceaccount:balsa-backup"]
+#   operate = ["backup"]
+#
+# If the Secret `balsa-tls` exists, the job uses TLS, so neither `clients` nor `peers` may be "off".
 #
 # The backups should not be on the servers' machines. An overlay can choose another StorageClass:
 #
@@ -18,12 +23,23 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 
 resources:
-  - ../backup
+  - serviceaccount.yaml
+  - cronjob.yaml
+  - networkpolicy.yaml
+  - persistentvolumeclaim.yaml
 
-patches:
-  # Of `balsa-tls`, only the CA.
-  - target: {kind: CronJob}
-    patch: |-
-      - op: add
-        path: /spec/jobTemplate/spec/template/spec/volumes/2/projected/sources/0/secret/items
-        value: [{key: ca.crt, path: ca.crt}]
+configMapGenerator:
+  - name: balsa-backup
+    files: [backup.sh]
+
+generatorOptions:
+  # Each run reads the current script.
+  disableNameSuffixHash: true
+
+labels:
+  - pairs:
+      app.kubernetes.io/part-of: balsa
+
+images:
+  - name: balsa-client
+    newTag: 0.6.0

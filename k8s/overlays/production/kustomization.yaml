@@ -1,8 +1,7 @@
-# One server per machine, more memory, a storage class, required TLS, and servers that notice a
-# restored volume.
+# One server per machine, more memory, a storage class, and no plaintext at the client port.
 # docs/operating/kubernetes.md ("Production checklist") lists what else to consider.
 #
-# Pods wait for the Secret `balsa-tls`: `balsa cert secret` or overlays/cert-manager creates it.
+# The servers create their certificates. To use overlays/cert-manager instead, apply it first.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 
@@ -10,12 +9,8 @@ resources:
   - ../../base
   - storageclass.yaml
 
-components:
-  - ../volume-identity
-
 patches:
   - path: statefulset.yaml
-  - path: client.yaml
   # A merge patch would replace the whole list.
   - target:
       kind: StatefulSet

@@ -36,8 +36,3 @@ spec:
               memory: 4Gi
             limits:
               memory: 4Gi
-      volumes:
-        # Servers do not start without a certificate, so pods wait for the Secret.
-        - name: tls
-          secret:
-            optional: false

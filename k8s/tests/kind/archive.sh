@@ -4,15 +4,27 @@
 # The case that follows docs/operating/kubernetes-archives.md, in the namespace
 # `site`. The writer runs in the client of `default`, and the bucket in a container beside kind.
 
-case_archive() {
+# Makes `site` the namespace of this case.
+use_site() {
     cp "$KUBECONFIG" "$scratch/kubeconfig"
     export KUBECONFIG="$scratch/kubeconfig"
     kubectl config set-context --current --namespace site >/dev/null
-    trap '[ $? = 0 ] || dump || true; LIMIT=$TIMEOUT; lose_site; quietly docker rm -f bucket' EXIT
-    client() {
-        kubectl --namespace default exec deploy/balsa-client -- \
-            env BALSA_ENDPOINTS=balsa.site.svc.cluster.local.:6000 env -u BALSA_CA "$@"
-    }
+}
+end_archive() {
+    [ "$1" = 0 ] || dump || true
+    # shellcheck disable=SC2034 # for k8s/tests/kind/cases
+    LIMIT=$TIMEOUT
+    cp "$scratch/balsa.toml" "$CHECKOUT/k8s/base/"
+    lose_site
+    quietly docker rm -f bucket
+}
+
+case_archive() {
+    use_site
+    cp "$CHECKOUT/k8s/base/balsa.toml" "$scratch/"
+    trap 'end_archive $?' EXIT
+    # The writer must outlast the namespace. The chart reads this file too.
+    rule serviceaccount:default/balsa '*' >>"$CHECKOUT/k8s/base/balsa.toml"
     start_bucket
     rm -f "$CHECKOUT/archive.key"
     page docs/operating/kubernetes-archives.md 'The key'
@@ -61,12 +73,24 @@ is_restorable() {
     kubectl exec balsa-0 -- balsa status --output json >"$scratch/why" &&
         grep -qE '"restorable_ms": ?"?[1-9]' "$scratch/why"
 }
+# outside COMMAND...: in the client of `default`, with its token and the CA of `site`.
+outside() {
+    kubectl --namespace default exec deploy/balsa-client -- \
+        env BALSA_ENDPOINTS=balsa.site.svc.cluster.local.:6000 BALSA_CA=/tmp/site.crt "$@"
+}
+site_is_ready() {
+    healthy 3
+    client_is_ready
+}
 # write_with_times NAME: puts keys until the servers are gone. $scratch/NAME has each acknowledged
 # one, with the time. Returns when it has written for twice as long as a restore may lose.
 write_with_times() {
     eventually "the archive can be restored" is_restorable
+    kubectl get secret balsa-tls --output 'jsonpath={.data.ca\.crt}' | base64 --decode |
+        kubectl --namespace default exec --stdin deploy/balsa-client -- sh -c 'cat >/tmp/site.crt'
+    eventually "the writer may call" quietly outside balsa list "$1-"
     # shellcheck disable=SC2016 # for the shell in the pod
-    client sh -c 'at=1
+    outside sh -c 'at=1
         while balsa --timeout 15s put "$1-$at" $at >/dev/null 2>&1; do
             echo "$1-$at $at"; at=$((at + 1)); sleep 0.1
         done' writer "$1" |
@@ -100,8 +124,9 @@ restore_with_kustomize() {
     docker exec bucket iptables --flush INPUT
     new_site
     page docs/operating/kubernetes-archives.md 'Restore with kustomize'
-    healthy 3
+    site_is_ready
     check_loss sudden "$cut"
+    strangers_are_refused balsa
 }
 
 restore_with_helm() {
@@ -119,7 +144,7 @@ restore_with_helm() {
     wait "$writer"
     new_site
     page docs/operating/kubernetes-archives.md 'Restore with Helm'
-    healthy 3
+    site_is_ready
     check_loss sudden "$cut"
     check_loss orderly "$(awk 'END { print $3 }' "$scratch/orderly")"
 }
@@ -127,7 +152,7 @@ restore_with_helm() {
 restore_after_an_empty_cluster() {
     page docs/operating/kubernetes-archives.md 'If servers or volumes are left'
     page docs/operating/kubernetes-archives.md 'Archive with Helm'
-    healthy 3
+    site_is_ready
     client balsa list point >"$scratch/stored"
     [ ! -s "$scratch/stored" ] || fail "empty volumes have caused a restore"
     eventually "the empty cluster has an archive" is_restorable
@@ -146,7 +171,7 @@ restore_after_an_empty_cluster() {
     kubectl delete job,secret balsa-restore >/dev/null
     echo "restore: {until: '$point'}" >>"$CHECKOUT/values.yaml"
     page docs/operating/kubernetes-archives.md 'Restore with Helm'
-    healthy 3
+    site_is_ready
     [ "$(client balsa get point)" = before ] || fail "this is not the state of $point"
     check
 }

@@ -64,7 +64,8 @@ install_with_tls() {
     install_release shop --set-file "config=$scratch/shop.toml" --set ipv6=true \
         --set commonLabels.team=shop --set-json \
         'podSecurityContext={"runAsUser": 1000660000, "runAsGroup": 0, "fsGroup": 1000660000}'
-    refused "requires TLS" env -u BALSA_CA balsa get a || fail_with "$scratch/why" "no TLS"
+    anonymously "requires TLS" get a || fail_with "$scratch/why" "no TLS"
+    strangers_are_refused shop-balsa
 }
 
 # shop_has COUNT PATTERN: so many members match in `balsa status`.

@@ -202,8 +202,20 @@ compose_get() {
     grep -qx world "$scratch/log" || fail_with "$scratch/log" "balsa get does not return the value"
 }
 refuses_plaintext() {
-    ! quietly balsa --endpoints 127.0.0.1:6000 --timeout 1s get hello &&
-        quietly balsa --endpoints 127.0.0.1:6000 --ca "$scratch/tls-client/ca.crt" get hello
+    ! balsa --endpoints 127.0.0.1:6000 get hello >"$scratch/why" 2>&1 &&
+        grep -q 'requires TLS' "$scratch/why" &&
+        quietly balsa --endpoints 127.0.0.1:6000 --credentials "$scratch/tls-client" get hello
+}
+# From a container in the nodes' network, while a module has settings.
+compose_refuses_strangers() {
+    echo "$SETTINGS" >>"$compose_in/balsa.toml"
+    eventually "an operator sees the settings" \
+        has_settings docker compose --file "$compose_in/compose.yaml" exec -T balsa-0
+    docker run --rm --interactive --network balsa_default --tmpfs /tmp:mode=1777,uid=65532 \
+        "balsa-client:$VERSION" sh -s -- balsa-0 "$(cat "$scratch/tls-client/ca.crt")" \
+        <k8s/tests/kind/stranger >"$scratch/why" 2>&1 ||
+        fail_with "$scratch/why" "a container without the certificate is not refused"
+    step "strangers can neither read, write, deploy nor see settings"
 }
 
 # The case `source` has `up --build`.
@@ -220,8 +232,6 @@ case_compose() {
     compose exec -T client balsa status
     [ "$(grep -cE '^balsa-[012] .* (leader|follower) ' "$scratch/log")" = 3 ] ||
         fail_with "$scratch/log" "not three voters"
-    BALSA_ENDPOINTS=127.0.0.1:6000,127.0.0.1:6100,127.0.0.1:6200 balsa get hello >"$scratch/log" ||
-        fail "the published ports do not answer"
     compose exec -T client balsa backup /tmp/backup
     step "put, get, status and backup work in the client's container"
     for service in balsa-0 balsa-1 balsa-2 client; do
@@ -230,7 +240,14 @@ case_compose() {
         [ "$files" = "ca.crt tls.crt tls.key" ] || fail "$service has $files"
     done
     step "neither the nodes nor the client have the CA's key"
-    sed 's/^clients = .*/clients = "required"/' docker/balsa.toml >"$compose_in/new"
+    for port in 6000 6100 6200; do
+        quietly balsa --endpoints 127.0.0.1:$port --credentials "$scratch/tls-client" get hello ||
+            fail "the published port $port does not answer"
+        ! balsa --endpoints 127.0.0.1:$port get hello >"$scratch/log" 2>&1 ||
+            fail "the published port $port is open"
+    done
+    compose_refuses_strangers
+    sed 's/^clients = .*/clients = "required"/' "$compose_in/balsa.toml" >"$compose_in/new"
     mv "$compose_in/new" "$compose_in/balsa.toml"
     eventually "balsa-0 requires TLS" refuses_plaintext
     step "a running node notices that balsa.toml was replaced"

@@ -31,6 +31,8 @@ apply_modules() {
         sed -i "/^configMapGenerator:/r $scratch/entry" "$base/kustomization.yaml"
         block $manual 'With kubectl alone' toml | sed "$edit" >>"$base/balsa.toml"
     done
+    # The shoppers have no credential, like the users of a web app.
+    rule '*' basket.v1.Basket/Add >>"$base/balsa.toml"
     mkdir -p "$base/modules.d"
     client cat /usr/local/share/balsa/modules/ledger.wasm |
         zstd -19 >"$base/modules.d/ledger.wasm.zst"
@@ -39,6 +41,11 @@ apply_modules() {
     all_serve "$base/modules.d/ledger.wasm.zst"
     add_gives Basket apples 1
 
+    for name in balsa-0 balsa-1 balsa-2; do
+        eventually "anyone may shop at $name" quietly client env -u BALSA_CREDENTIALS \
+            balsa --endpoints "$name.balsa-headless:6000" call Basket/Add \
+            '{"name": "pears", "amount": 1}'
+    done
     start_shoppers
     faulty_basket_is_rejected
     sed -i 's/checked_add(request.amount)/checked_add(10 * request.amount)/' \
@@ -83,7 +90,9 @@ faulty_basket_is_rejected() {
     done
     step "kubectl apply: a faulty version is rejected, and swap-module.sh shows the backtrace"
 }
-is_listed() { client balsa module list | tee "$scratch/why" | grep -F "$1" >/dev/null; }
+is_listed() {
+    kubectl exec balsa-0 -- balsa module list | tee "$scratch/why" | grep -F "$1" >/dev/null
+}
 
 # Fifty shoppers call Basket/Add in turn from the client's pod, without retries.
 start_shoppers() {
@@ -127,7 +136,7 @@ case_uses() {
         fail_with "$scratch/log" "kubectl apply has not kept the module"
     all_serve "$CHECKOUT/k8s/base/modules.d/tally.wasm.zst"
     add_gives Tally visits 4
-    strangers_are_refused
+    strangers_are_refused balsa
     pods | cmp -s "$scratch/before" - || fail "pods were restarted"
 }
 
@@ -140,8 +149,8 @@ case_steps() {
     healthy 3
     page docs/start/kind.md '6. Turn on TLS'
     update_files
-    kubectl rollout status deployment/balsa-client >/dev/null
-    eventually "the client uses TLS" quietly client sh -c 'env | grep BALSA_CA && balsa get a'
+    client_is_ready
+    eventually "the client gets the value" quietly client balsa get a
     grep -qx c "$scratch/why" || fail_with "$scratch/why" "the value of step 5 is lost"
 }
 

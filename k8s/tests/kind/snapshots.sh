@@ -56,13 +56,6 @@ has_no_claims() { [ -z "$(list pvc '{.metadata.name}' --selector "$SERVERS,$PODS
 case_snapshots() {
     healthy 3
     member_ids >"$scratch/before"
-    mkdir -p "$CHECKOUT/target/snapshots"
-    cat >"$CHECKOUT/target/snapshots/kustomization.yaml" <<-'YAML'
-	resources: [../../k8s/base]
-	components: [../../k8s/overlays/volume-identity]
-	YAML
-    script start.sh --overlay "$CHECKOUT/target/snapshots"
-    healthy 3
 
     signal_server balsa-0 SIGKILL
     eventually "balsa-0 restarts" has_restarted balsa-0
@@ -72,7 +65,6 @@ case_snapshots() {
 
     restore_one_volume
     restore_all_volumes
-    script start.sh --overlay "$CHECKOUT/k8s/overlays/kind"
 }
 
 restore_one_volume() {
@@ -121,6 +113,6 @@ restore_all_volumes() {
     start_servers "$old"
     [ "$(client balsa get before-balsa-1)" = value ] || fail "a value of the snapshot is lost"
     [ -z "$(client balsa list after-all)" ] || fail "there is a value from after the snapshots"
-    strangers_are_refused
+    strangers_are_refused balsa
     check
 }

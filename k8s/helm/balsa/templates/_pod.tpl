@@ -14,11 +14,13 @@
   {{- toYaml $pod }}
 {{- end }}
 
-{{/*
-Not empty if servers read their claims. That needs a Role, and the account that upgrades a release
-without Roles may not be allowed to create one. So the default is on only if the release has others.
-*/}}
+{{/* Not empty if servers read their claims. The values of an earlier chart may lack the switch. */}}
 {{- define "balsa.hasVolumeIdentity" }}
-  {{- $hasRoles := or (include "balsa.provisions" .) (.Values.rollout).enabled }}
-  {{- if dig "enabled" $hasRoles (.Values.volumeIdentity | default dict) }}true{{ end }}
+  {{- if ne (toString (.Values.volumeIdentity).enabled) "false" }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if servers may create the Secrets NAME-tls and NAME-tls-ca. */}}
+{{- define "balsa.provisions" }}
+  {{- $isOn := ne (toString .Values.tls.provision) "false" }}
+  {{- if and $isOn (not .Values.tls.secretName) }}true{{ end }}
 {{- end }}

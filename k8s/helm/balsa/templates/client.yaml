@@ -45,9 +45,9 @@ spec:
                   fieldPath: metadata.namespace
             - name: BALSA_ENDPOINTS
               value: "{{ $name }}.$(POD_NAMESPACE).svc.{{ .Values.clusterDomain }}.:6000"
-            {{- if eq $tls.clients "required" }}
-            - name: BALSA_CA
-              value: /etc/balsa/ca.crt
+            {{- if ne $tls.clients "off" }}
+            - name: BALSA_CREDENTIALS
+              value: /etc/balsa
             {{- end }}
             {{- with .Values.client.extraEnv }}
             {{- toYaml . | nindent 12 }}
@@ -84,6 +84,6 @@ spec:
                       path: ca.crt
               - serviceAccountToken:
                   audience: balsa
-                  expirationSeconds: 3600
+                  expirationSeconds: 86400
                   path: token
 {{- end }}

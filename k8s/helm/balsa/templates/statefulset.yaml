@@ -2,12 +2,12 @@
 {{- $name := include "balsa.name" . }}
 {{- $toml := include "balsa.toml" . | fromToml }}
 {{- $tls := $toml.tls }}
-{{- /* k8s/overlays/volume-identity explains the token. A path can be mounted only once. */}}
+{{- /* A path can be mounted only once. */}}
 {{- $tokenPath := "/var/run/secrets/kubernetes.io/serviceaccount" }}
-{{- $mountsToken := include "balsa.hasVolumeIdentity" . }}
+{{- $mountsToken := true }}
 {{- range .Values.extraVolumeMounts }}
   {{- if eq (clean .mountPath) $tokenPath }}
-    {{- $mountsToken = "" }}
+    {{- $mountsToken = false }}
   {{- end }}
 {{- end }}
 {{- include "balsa.checkScaleDown" . }}
@@ -98,6 +98,10 @@ spec:
             - name: BALSA_VOLUME_CLAIM
               value: data-$(SERVER_POD_NAME)
             {{- end }}
+            {{- if include "balsa.provisions" . }}
+            - name: BALSA_TLS_SECRET
+              value: {{ include "balsa.secretName" . }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -158,7 +162,7 @@ spec:
               mountPath: /etc/balsa/modules.d
               readOnly: true
             {{- if $mountsToken }}
-            - name: volume-identity
+            - name: api-token
               mountPath: {{ $tokenPath }}
               readOnly: true
             {{- end }}
@@ -172,7 +176,9 @@ spec:
         - name: tls
           secret:
             secretName: {{ include "balsa.secretName" . }}
-            optional: {{ list $tls.clients $tls.peers | has "required" | not }}
+            {{- /* A server that is to create the Secret must start without it. */}}
+            {{- $isRequired := list $tls.clients $tls.peers | has "required" }}
+            optional: {{ and $isRequired (not (include "balsa.provisions" .)) | not }}
             defaultMode: 0440
         - name: targets
           secret:
@@ -186,7 +192,7 @@ spec:
               - configMap: {name: {{ $name }}-modules-{{ . }}, optional: true}
               {{- end }}
         {{- if $mountsToken }}
-        - name: volume-identity
+        - name: api-token
           projected:
             sources:
               - serviceAccountToken: {path: token, expirationSeconds: 3600}

@@ -1,5 +1,5 @@
-# Gives the servers a ServiceAccount of their own, so that the client and the backup job do not
-# share their access to a bucket. Those keep the account `balsa`, which access rules may name.
+# Gives the servers a ServiceAccount of their own, so that the client does not share their access to
+# a bucket. The client keeps the account `balsa`. The base's RoleBinding names both accounts.
 #
 # It is optional, because servers whose cloud role is bound to `balsa` would lose their bucket.
 apiVersion: kustomize.config.k8s.io/v1alpha1

@@ -1,14 +1,15 @@
-{{- /* k8s/overlays/volume-identity explains these settings. */}}
-{{- if include "balsa.hasVolumeIdentity" . }}
+{{- /* k8s/base/rbac.yaml explains these settings. */}}
+{{- if or (include "balsa.hasVolumeIdentity" .) (include "balsa.provisions" .) }}
 {{- $name := include "balsa.name" . }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: {{ $name }}-volume-identity
+  name: {{ $name }}
   namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "balsa.labels" . | nindent 4 }}
 rules:
+  {{- if include "balsa.hasVolumeIdentity" . }}
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get]
@@ -16,18 +17,28 @@ rules:
       {{- range until 9 }}
       - data-{{ $name }}-{{ . }}
       {{- end }}
+  {{- end }}
+  {{- if include "balsa.provisions" . }}
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [get]
+    resourceNames: [{{ $name }}-tls, {{ $name }}-tls-ca]
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [create]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: {{ $name }}-volume-identity
+  name: {{ $name }}
   namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "balsa.labels" . | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: {{ $name }}-volume-identity
+  name: {{ $name }}
 {{- /* Both, because pods keep their account until they are replaced. */}}
 subjects:
   - kind: ServiceAccount

@@ -23,7 +23,7 @@ spec:
             # The NetworkPolicy selects this label.
             app.kubernetes.io/component: backup
         spec:
-          serviceAccountName: balsa
+          serviceAccountName: balsa-backup
           automountServiceAccountToken: false
           enableServiceLinks: false
           # Keeps the logs of each attempt.
@@ -48,6 +48,8 @@ spec:
                 # These nodes report the peer ports, which serve backups.
                 - name: BALSA_ENDPOINTS
                   value: "balsa.$(POD_NAMESPACE).svc.cluster.local.:6000"
+                - name: BALSA_CREDENTIALS
+                  value: /etc/balsa
               resources:
                 requests:
                   cpu: 100m
@@ -69,8 +71,8 @@ spec:
                 - name: scripts
                   mountPath: /scripts
                   readOnly: true
-                - name: tls
-                  mountPath: /etc/balsa-tls
+                - name: identity
+                  mountPath: /etc/balsa
                   readOnly: true
           volumes:
             - name: backups
@@ -79,18 +81,20 @@ spec:
             - name: scripts
               configMap:
                 name: balsa-backup
-            # The later source wins: with a certificate of its own, the pod gets only the servers'
-            # CA, and not their key.
-            - name: tls
+            - name: identity
               projected:
                 defaultMode: 0440
                 sources:
-                  - secret: {name: balsa-tls, optional: true}
+                  # Only the servers' CA, and not their key.
+                  - secret:
+                      name: balsa-tls
+                      optional: true
+                      items: [{key: ca.crt, path: ca.crt}]
+                  - serviceAccountToken: {audience: balsa, expirationSeconds: 86400, path: token}
+                  # If this Secret exists, the job uses its certificate instead of the token.
                   - secret:
                       name: balsa-backup-tls
                       optional: true
                       items:
                         - {key: tls.crt, path: tls.crt}
                         - {key: tls.key, path: tls.key}
-                        # Tells backup.sh whose certificate it has.
-                        - {key: tls.crt, path: own.crt}

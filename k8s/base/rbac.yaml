@@ -1,0 +1,46 @@
+# If you may not create Roles, the other objects still apply. The servers of a new cluster then
+# wait for their certificates: balsa cert secret --namespace NAME | kubectl apply -f -
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: balsa
+rules:
+  # A server reads its claim to notice a restored volume (docs/operating/snapshots.md).
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    verbs: [get]
+    resourceNames:
+      - data-balsa-0
+      - data-balsa-1
+      - data-balsa-2
+      - data-balsa-3
+      - data-balsa-4
+      - data-balsa-5
+      - data-balsa-6
+      - data-balsa-7
+      - data-balsa-8
+  # A server that needs certificates and has none creates these two Secrets.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [get]
+    resourceNames: [balsa-tls, balsa-tls-ca]
+  # Kubernetes cannot limit this verb to a name.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [create]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: balsa
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: balsa
+subjects:
+  # The client has this account too, but no token for Kubernetes' API.
+  - kind: ServiceAccount
+    name: balsa
+  # The servers' account with overlays/archive/account.
+  - kind: ServiceAccount
+    name: balsa-server
