@@ -11,10 +11,9 @@ use std::path::{Path, PathBuf};
 
 use balsa_client::endpoint::LOCAL_DIRECTORY;
 use balsa_server::config;
+use balsa_server::kubernetes::secret::{names_of_services, of_nodes};
 use balsa_tls::Certificates;
-use balsa_tls::create::Authority;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use balsa_tls::create::{Authority, Pem};
 use serde_json::json;
 
 use crate::common::certificate::issue;
@@ -54,7 +53,7 @@ pub(super) enum Command {
         #[command(flatten)]
         nodes: Nodes,
     },
-    /// Create files with which a new cluster requires TLS between its nodes, for ten years
+    /// Create files with which a new cluster requires TLS between its nodes
     Provision(provision::Args),
     /// Check the nodes' certificate in a directory
     Check {
@@ -164,11 +163,9 @@ fn secret(
     nodes: Nodes,
     terminal: &mut Terminal,
 ) -> Result<Exit, Error> {
-    // The DNS names of the Services in k8s/base.
-    let domains = ["", ".svc", ".svc.cluster.local"].map(|end| format!("{namespace}{end}"));
-    let services = domains.iter().flat_map(|domain| {
-        ["balsa", "*.balsa-headless"].map(|service| format!("{service}.{domain}"))
-    });
+    // As in k8s/base.
+    let services =
+        names_of_services(&format!("balsa-0.balsa-headless.{namespace}.svc.cluster.local"));
     let names = nodes.names.into_iter().chain(services);
     let path = terminal.directory.join(dir);
     let is_new = !path.join("ca.key").exists();
@@ -178,14 +175,11 @@ fn secret(
     }
     let read = |name: &str| {
         let path = path.join(name);
-        fs::read(&path).map(|bytes| STANDARD.encode(bytes)).map_err(file_error("read", path))
+        fs::read_to_string(&path).map_err(file_error("read", path))
     };
-    let (ca, cert, key) = (read("ca.crt")?, read("tls.crt")?, read("tls.key")?);
-    let secret = json!({
-        "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
-        "metadata": { "name": "balsa-tls", "namespace": namespace },
-        "data": { "ca.crt": ca, "tls.crt": cert, "tls.key": key },
-    });
+    let own = Pem { certificate: read("tls.crt")?, key: read("tls.key")? };
+    let mut secret = of_nodes("balsa-tls", &read("ca.crt")?, &own);
+    secret["metadata"]["namespace"] = namespace.into();
     terminal.result(&secret, format!("{secret:#}"))?;
     terminal.note(&format!("valid until {expires}; the CA is in {}", dir.display()));
     Ok(Exit::Ok)

@@ -13,6 +13,7 @@ mod bench;
 mod call;
 mod cert;
 mod check;
+mod close;
 mod config;
 mod console;
 mod dev;
@@ -67,7 +68,7 @@ Without --endpoints, clients use the local cluster in --dir, else the one in .ba
 here or in a directory above, else 127.0.0.1:6000. Clients use TLS for https://HOST:PORT, and with
 --ca or --cert for all endpoints.
 
-Admin commands (audit, backup, console, effects, export, import, logs, member, module push,
+Admin commands (audit, backup, close, console, effects, export, import, logs, member, module push,
 retry, drop, rows, edit, check --against-cluster, and recover --all) need a node's Unix socket or
 peer port. Without --socket and --peers, they use the peer ports of the nodes at --endpoints, else
 the sockets of the local cluster, else the socket of this machine's node (BALSA_CONFIG).";
@@ -102,6 +103,8 @@ enum Command {
     Console(console::Args),
     /// Check whether one node is ready, for probes
     Health(health::Args),
+    /// Show who would lose access, and then close an open cluster to strangers
+    Close(close::Args),
     /// Create and check certificates
     #[command(subcommand)]
     Cert(cert::Command),
@@ -218,6 +221,7 @@ async fn dispatch(command: Command, session: &mut Session<'_>) -> Result<Exit, E
         Command::Status => status::run(session).await,
         Command::Console(args) => console::run(&args, session).await,
         Command::Health(args) => health::run(&args, session).await,
+        Command::Close(args) => close::run(&args, session).await,
         Command::Cert(command) => cert::run(command, session.terminal),
         Command::Token(command) => token::run(command, session.terminal),
         Command::User(command) => user::run(command, session.terminal),

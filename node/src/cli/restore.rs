@@ -57,7 +57,7 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
     }
     let dir = terminal.directory.join(&config.node.data_dir);
     let (member, name) = (config.node.member.clone(), &config.node.name);
-    let (from, progress, waits, restored) = on_a_deep_stack(|| {
+    let (from, progress, waits, is_closed, restored) = on_a_deep_stack(|| {
         let mut draft = Draft::begin(&dir, engine()?)?;
         if requires_peer_tls {
             draft.set_tls_modes(&raised_tls_modes())?;
@@ -69,7 +69,9 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
             );
         }
         let waits = will_wait(&draft.machine().reader().view(), &config);
-        Ok::<_, Error>((from, draft.machine().progress().clone(), waits, draft.finish(member)?))
+        let is_closed = draft.machine().reader().policy().is_closed();
+        let progress = draft.machine().progress().clone();
+        Ok::<_, Error>((from, progress, waits, is_closed, draft.finish(member)?))
     })?;
     let Restored { cluster_id, index, log_begins_after, .. } = restored;
     terminal.result(
@@ -86,7 +88,7 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
             dir.display()
         ),
     )?;
-    if requires_peer_tls && let Some(note) = note_on_tls(&config) {
+    if requires_peer_tls && let Some(note) = note_on_tls(&config, is_closed) {
         terminal.flush()?;
         terminal.note(&note);
     }
@@ -104,12 +106,12 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
 
 /// What the operator must know if the old cluster required TLS between its nodes. `None` if the
 /// files say the same.
-fn note_on_tls(config: &Config) -> Option<String> {
+fn note_on_tls(config: &Config, is_closed: bool) -> Option<String> {
     const BEFORE: &str = "the old cluster required TLS between its nodes";
     let tls = &config.tls;
     let has = |file: &str| tls.dir.as_ref().is_some_and(|dir| dir.join(file).exists());
     let has_certificates = FILES.into_iter().all(has);
-    let is_local = config.node.peer_addr.ip().is_loopback();
+    let is_local = config.node.has_local_peers();
 
     let note = match tls.peers {
         Mode::Off if is_local => return None,
@@ -121,12 +123,14 @@ fn note_on_tls(config: &Config) -> Option<String> {
             "warning: {BEFORE}. This node has no certificates, and runs without TLS only while its \
              peer port is on loopback. {CREATE_OR_OPT_OUT}"
         ),
+        // The node creates its Secret, or says what it needs.
+        _ if is_closed && config.begins_closed() => return None,
         _ if !has_certificates => format!(
             "warning: {BEFORE}, so this node does not start without certificates in tls.dir. \
              {CREATE_OR_OPT_OUT}"
         ),
         Mode::Required => return None,
-        Mode::Optional if has(PEERS_REQUIRED) => return None,
+        Mode::Optional if is_closed || has(PEERS_REQUIRED) => return None,
         Mode::Optional | Mode::Off => format!(
             "{BEFORE}, and so does the new one. Before you start the other nodes, add the empty \
              file `{PEERS_REQUIRED}` to their tls.dir; otherwise their peer ports are open until \

@@ -69,7 +69,7 @@ pub(super) async fn run(args: &node::Args) -> Result<Exit, Error> {
             tracing::error!("{error}");
             match error {
                 run::Error::Node(start::Error::Retired(_)) => start::EXIT_RETIRED.into(),
-                run::Error::NoTlsMode(_) | run::Error::Certificates(_) => config::EXIT_CODE.into(),
+                run::Error::Unguarded(_) | run::Error::Certificates(_) => config::EXIT_CODE.into(),
                 _ => 1,
             }
         }

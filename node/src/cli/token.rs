@@ -23,8 +23,12 @@ pub(super) fn run(command: Command, terminal: &mut Terminal) -> Result<Exit, Err
     terminal.result(&json!({ "token": token, "name": name, "hash": hash.as_str() }), &token)?;
     if !terminal.is_json() {
         terminal.flush()?;
+        let caller = toml::Value::from(format!("token:{name}"));
         let name = toml::Value::from(name);
-        terminal.note(&format!("\n# For balsa.toml:\n[[token]]\nname = {name}\nhash = \"{hash}\""));
+        terminal.note(&format!(
+            "\n# For balsa.toml, which also needs an access rule with who = [{caller}]:\n\
+             [[token]]\nname = {name}\nhash = \"{hash}\""
+        ));
     }
     Ok(Exit::Ok)
 }

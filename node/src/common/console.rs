@@ -1,5 +1,7 @@
 //! Links to the web console of a node.
 
+use balsa_server::config::is_loopback;
+
 use super::error::Error;
 use super::session::{Session, TIMEOUT};
 
@@ -12,7 +14,8 @@ pub(crate) async fn link(
     // The first node of a local cluster often has the refused port.
     endpoints.list.rotate_left(1);
     let given = session.connect(endpoints, TIMEOUT).console_token().await?;
-    let scheme = if given.tls { "https" } else { "http" };
     let address = address.unwrap_or(given.client_addr);
+    let is_remote = !is_loopback(&format!("http://{address}"));
+    let scheme = if given.tls || given.remote_tls && is_remote { "https" } else { "http" };
     Ok(format!("{scheme}://{address}/#token={}", given.token))
 }

@@ -5,6 +5,7 @@ pub(crate) mod certificate;
 pub(crate) mod check;
 pub(crate) mod code;
 pub(crate) mod console;
+mod credentials;
 pub(crate) mod describe;
 pub(crate) mod error;
 pub(crate) mod hints;

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use balsa_client::endpoint::{SOCKETS_FILE_NAME, Source};
-use balsa_client::{Client, ClientTls, Endpoint, Endpoints, Options};
-use balsa_tls::Mode;
+use balsa_client::{Client, Endpoint, Endpoints, Options};
 
+use super::credentials::Credentials;
 use super::error::Error;
 use super::node;
 use super::output::{Format, Terminal};
@@ -82,23 +82,6 @@ pub(crate) fn no_global_dir() -> clap::Arg {
     clap::Arg::new("local_dir").long("dir=").hide(true)
 }
 
-// clap identifies arguments by their field, and subcommands have a field `key` too.
-#[derive(Debug, Default, clap::Args)]
-struct Credentials {
-    /// The CAs of the nodes' certificates [default: those of the system]
-    #[arg(long = "ca", global = true, env = "BALSA_CA", value_name = "FILE")]
-    ca_file: Option<PathBuf>,
-    /// This client's certificate
-    #[arg(long = "cert", global = true, env = "BALSA_CERT", value_name = "FILE")]
-    cert_file: Option<PathBuf>,
-    /// The private key of this client's certificate
-    #[arg(long = "key", global = true, env = "BALSA_KEY", value_name = "FILE")]
-    key_file: Option<PathBuf>,
-    /// The file with a bearer token: a JWT, or a token from balsa token new
-    #[arg(long, global = true, env = "BALSA_TOKEN_FILE", value_name = "FILE")]
-    token_file: Option<PathBuf>,
-}
-
 /// What a subcommand works with.
 pub(crate) struct Session<'a> {
     pub(crate) global: Global,
@@ -157,44 +140,22 @@ impl<'a> Session<'a> {
     }
 
     pub(crate) fn connect(&mut self, mut endpoints: Endpoints, timeout: Duration) -> Client {
-        self.uses(&["ca", "cert", "key", "token-file", "timeout"]);
+        self.uses(&["ca", "cert", "key", "token-file", "credentials", "timeout"]);
         let nodes: Vec<_> = endpoints.list.iter().map(ToString::to_string).collect();
         self.warn_of_unused_flags(&format!("this command calls {}", nodes.join(", ")));
-        let tls = self.tls(&endpoints);
+        let (tls, token) =
+            self.global.credentials.files(&endpoints.source, &self.terminal.directory);
         // In the file of a local cluster, the endpoints themselves show whether they use TLS.
         let is_file = matches!(endpoints.source, Source::File(_));
         if !is_file && (tls.ca.is_some() || tls.cert.is_some() || tls.key.is_some()) {
             endpoints.list = endpoints.list.into_iter().map(Endpoint::with_tls).collect();
         }
-        let token = self.global.credentials.token_file.as_ref();
-        let token = token.map(|file| self.terminal.directory.join(file));
         let given = self.global.timeout;
         let options = Options::new(endpoints.list.clone(), given.unwrap_or(timeout));
         self.endpoints = Some(endpoints);
         let first_contact = given.unwrap_or(FIRST_CONTACT_TIMEOUT);
         let stream_timeout = Some(STREAM_TIMEOUT);
         Client::new(Options { first_contact, stream_timeout, tls, token, ..options })
-    }
-
-    /// The given files. For nodes on this machine, the location of the CA is known.
-    fn tls(&self, endpoints: &Endpoints) -> ClientTls {
-        let Credentials { ca_file, cert_file, key_file, .. } = &self.global.credentials;
-        let path = |file: &Option<PathBuf>| Some(self.terminal.directory.join(file.as_ref()?));
-        let local = || {
-            let dir = match &endpoints.source {
-                Source::File(path) => path.with_file_name(TLS_DIRECTORY),
-                Source::Default => {
-                    let tls = node::Args::of_environment().configuration().ok()?.tls;
-                    if let (Some(ca), Mode::Required) = (tls.clients_ca, tls.clients) {
-                        return Some(self.terminal.directory.join(ca));
-                    }
-                    tls.dir.filter(|_| tls.clients == Mode::Required)?
-                }
-                _ => return None,
-            };
-            Some(self.terminal.directory.join(dir).join("ca.crt")).filter(|ca| ca.exists())
-        };
-        ClientTls { ca: path(ca_file).or_else(local), cert: path(cert_file), key: path(key_file) }
     }
 
     pub(crate) async fn operators_endpoints(&mut self) -> Result<Endpoints, Error> {

@@ -9,7 +9,7 @@ use clap::parser::ValueSource;
 use super::session::Session;
 
 /// Each with its id in [`Global`](super::session::Global).
-const FLAGS: [(&str, &str); 9] = [
+const FLAGS: [(&str, &str); 10] = [
     ("endpoints", "endpoints"),
     ("dir", "local_dir"),
     ("socket", "socket"),
@@ -18,6 +18,7 @@ const FLAGS: [(&str, &str); 9] = [
     ("cert", "cert_file"),
     ("key", "key_file"),
     ("token-file", "token_file"),
+    ("credentials", "credentials_dir"),
     ("timeout", "timeout"),
 ];
 

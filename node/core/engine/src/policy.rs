@@ -8,6 +8,9 @@
 //! `jwt:SUBJECT` for a JWT, or [`OPERATOR`]. It is empty for anonymous callers. A caller with a JWT
 //! also has claims, which only the node that received the token has verified. A module that calls
 //! another is `module:NAME`.
+//!
+//! A *closed* cluster denies calls by default, also without rules. Its [insiders](INSIDER) may call
+//! every method. So may its modules, until a rule names one of them.
 
 use balsa_protocol::command as pb;
 
@@ -19,6 +22,10 @@ pub const OPERATOR: &str = "operator";
 
 /// How the name of a module begins, as a caller. No credential has such a name.
 pub const MODULE_PREFIX: &str = "module:";
+
+/// The claims of an insider: a pod of the nodes' own namespace, or whoever has the nodes'
+/// certificate. No token can pose as an insider, because the claims of a token begin with `iss`.
+pub const INSIDER: &str = "insider\ttrue";
 
 /// The right to edit rows. It bypasses the rules of a module's methods, so `"*"` does not grant it.
 pub const ROWS: &str = "rows";
@@ -81,7 +88,7 @@ impl<'a> Caller<'a> {
     }
 }
 
-/// Tokens and rules. Without rules, all callers may call modules.
+/// Tokens and rules. Without rules, all callers may call the modules of an open cluster.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Policy(pb::Policy);
 
@@ -97,9 +104,14 @@ impl Policy {
         &self.0
     }
 
-    /// Whether there are rules. A call that none of them allows is refused.
-    pub fn has_rules(&self) -> bool {
-        !self.0.rules.is_empty()
+    /// Whether calls are denied by default: there are rules, or the cluster is closed.
+    pub fn is_restricted(&self) -> bool {
+        self.0.closed || !self.0.rules.is_empty()
+    }
+
+    /// Whether the cluster is closed.
+    pub fn is_closed(&self) -> bool {
+        self.0.closed
     }
 
     /// Whether a rule names `caller`, other than by `"*"`.
@@ -116,7 +128,19 @@ impl Policy {
     ) -> bool {
         let method = method.trim_start_matches('/');
         let is_allowed = |rule: &pb::Rule| rule.call.iter().any(|call| covers(call, method, kind));
-        !self.has_rules() || self.rules_of(caller.into()).any(is_allowed)
+        let caller = caller.into();
+        self.needs_no_rule(caller) || self.rules_of(caller).any(is_allowed)
+    }
+
+    fn needs_no_rule(&self, caller: Caller<'_>) -> bool {
+        let is_module = |name: &str| name.starts_with(MODULE_PREFIX);
+        match self.0.closed {
+            false => self.0.rules.is_empty(),
+            true if is_module(caller.name) => {
+                !self.0.rules.iter().flat_map(|rule| &rule.who).any(|who| is_module(who))
+            }
+            true => caller.claims == INSIDER,
+        }
     }
 
     /// Whether `caller` may use a group of operators' commands, such as `backup` or `modules`.
@@ -220,6 +244,28 @@ mod tests {
         for caller in ["", "cert:alice", OPERATOR] {
             assert!(policy.may_call(caller, PUT, MethodKind::Command), "{caller:?}");
             assert_eq!(policy.may_operate(caller, "backup"), caller == OPERATOR, "{caller:?}");
+        }
+    }
+
+    #[test]
+    fn a_closed_cluster_admits_insiders_and_what_its_rules_add() {
+        let insider = Caller { claims: INSIDER, .."serviceaccount:shop".into() };
+        let claims = format!("iss\thttps://a\n{INSIDER}");
+        let posing = Caller { claims: &claims, .."jwt:ann".into() };
+        let callers = [insider, posing, "".into(), "module:booking".into()];
+        let public = vec![rule(&["*"], &["queries"], &[], "")];
+        let of_module = vec![rule(&["module:booking"], &["queries"], &[], "")];
+
+        for (closed, rules, puts, gets) in [
+            (true, Vec::new(), [true, false, false, true], [true, false, false, true]),
+            (true, public.clone(), [true, false, false, true], [true; 4]),
+            (true, of_module, [true, false, false, false], [true, false, false, true]),
+            (false, public, [false; 4], [true; 4]),
+        ] {
+            let policy = Policy::from(pb::Policy { closed, rules, ..<_>::default() });
+            assert_eq!(callers.map(|it| policy.may_call(it, PUT, MethodKind::Command)), puts);
+            assert_eq!(callers.map(|it| policy.may_call(it, GET, MethodKind::Query)), gets);
+            assert!(policy.is_restricted() && !policy.may_operate(insider, "backup"));
         }
     }
 

@@ -27,8 +27,8 @@ use crate::target::Endpoint;
 
 /// What a peer port without required TLS means, and the remedy.
 pub const OPEN_PEERS: &str = "whoever reaches it can read, change and destroy all data, whatever \
-    the access rules say. Give all nodes certificates, and then set tls.peers = \"required\" \
-    (docs/operating/tls.md#close-the-peer-ports)";
+    the access rules say. Run `balsa close`, or give all nodes certificates and then set \
+    tls.peers = \"required\" (docs/operating/security.md#close-an-open-cluster)";
 
 /// By the name of each target: its endpoint, or why this node has none.
 pub type Endpoints = BTreeMap<String, Result<Arc<Endpoint>, String>>;
@@ -72,6 +72,8 @@ pub struct FileState {
     pub has_open_peers: bool,
     /// Whether the peer port requires TLS, although `balsa.toml` does not say "required".
     pub is_tls_raised: bool,
+    /// Who has called this node in a way that a closed cluster denies, one sentence each.
+    pub outsiders: Vec<String>,
     /// The log level.
     pub level: Level,
     /// The desired modules.
@@ -157,6 +159,7 @@ impl FileState {
             is_reachable: false,
             has_open_peers: false,
             is_tls_raised: false,
+            outsiders: Vec::new(),
             level,
             modules: Vec::new(),
             downloads: Vec::new(),
@@ -228,10 +231,11 @@ pub fn next_policy(in_force: &Policy, files: &[Policy], voters: usize) -> Option
         left
     });
     let has_rules = |policy: &&Policy| !policy.rules.is_empty();
-    let is_closed = has_rules(&in_force) || files.iter().filter(has_rules).count() > voters / 2;
-    if is_closed && next.rules.is_empty() {
+    let needs_rule = has_rules(&in_force) || files.iter().filter(has_rules).count() > voters / 2;
+    if needs_rule && next.rules.is_empty() {
         next.rules.push(Rule::default());
     }
+    next.closed = in_force.closed;
     next.targets = targets::next(in_force, files, voters);
     Some(next)
 }
@@ -292,7 +296,7 @@ mod tests {
         let rule = |who: char| Rule { who: vec![who.into()], ..Rule::default() };
         let token = |name: char| Token { name: name.into(), ..Token::default() };
         let (rules, tokens) = (callers.chars().map(rule), callers.chars().map(token));
-        Policy { rules: rules.collect(), tokens: tokens.collect(), targets: Vec::new() }
+        Policy { rules: rules.collect(), tokens: tokens.collect(), ..Policy::default() }
     }
 
     fn closed() -> Policy {
@@ -317,6 +321,8 @@ mod tests {
         ] {
             let policies: Vec<_> = files.iter().copied().map(policy).collect();
             assert_eq!(next_policy(&in_force, &policies, 3), expected, "{files:?}");
+            let of_closed = next_policy(&Policy { closed: true, ..in_force }, &policies, 3);
+            assert_eq!(of_closed, expected.map(|it| Policy { closed: true, ..it }), "{files:?}");
         }
     }
 }

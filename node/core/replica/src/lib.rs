@@ -39,7 +39,7 @@ mod write;
 
 pub use self::leader::queues as effect_queues;
 pub use crate::admin::OpenStore;
-pub use crate::health::MembersTls;
+pub use crate::health::{CLOSED_APPLY_VERSION, MembersTls};
 pub use crate::peer_service::PeerService;
 
 use std::sync::Arc;
@@ -172,7 +172,14 @@ impl Replica {
         self.0.health.peers.members_tls()
     }
 
-    /// What it does for them.
+    /// Whether the cluster is closed. `None` until this node has a state that tells.
+    pub fn is_closed(&self) -> Option<bool> {
+        let view = self.0.base.applied.view();
+        let is_closed = view.policy().is_closed();
+        (is_closed || view.registry().rows().next().is_some()).then_some(is_closed)
+    }
+
+    /// What it does for the other nodes.
     pub fn peer_service(&self) -> PeerService {
         self.0.peer_service.clone()
     }

@@ -222,9 +222,9 @@ pub type PendingPermit = BoxFuture<'static, Result<Permit>>;
 pub enum Audience {
     /// Those with a right, or on a node's socket.
     Operators,
-    /// Others, in a cluster without rules. They read all but the values in files.
+    /// Others, in an open cluster without rules. They read all but the values in files.
     Open,
-    /// Others, in a cluster with rules.
+    /// Others, in a cluster that is closed or has rules.
     #[default]
     Anyone,
 }

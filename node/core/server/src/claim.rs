@@ -25,7 +25,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Asks Kubernetes for the claim that [`VARIABLE`] names. Blocks for up to five seconds.
 pub(crate) fn of_pod() -> Option<Claim> {
     let name = env::var(VARIABLE).ok().filter(|name| !name.is_empty())?;
-    let claim = Namespace::of_pod_with_timeout(ATTEMPT_TIMEOUT)
+    let claim = Namespace::of_pod(ATTEMPT_TIMEOUT)
         .and_then(|namespace| read(RETRY_FOR, || namespace.get(Kind::CLAIM, &name)));
 
     if let Err(why) = &claim {

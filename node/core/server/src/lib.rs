@@ -5,6 +5,7 @@
 //! [`files`].
 
 pub mod api;
+mod beginning;
 mod boxed;
 mod claim;
 pub mod config;

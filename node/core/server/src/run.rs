@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::origin::Origin;
-use balsa_consensus::start;
-use balsa_consensus::{heal, meta};
+use balsa_consensus::{heal, start};
 use balsa_engine::storage::{Files, needs_conversion};
 use balsa_protocol::limits::UNSENT_BYTES_MAX;
 use balsa_replica::Replica;
@@ -22,12 +21,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::{self, Access, AdminApi, ClientApi, DRAIN_TIMEOUT, Sessions};
 use crate::config::Config;
-use crate::files::Security;
 use crate::http::{Probes, Stages};
 use crate::listeners::Bound;
 use crate::socket::Socket;
 use crate::transport::{self, Listener, Port, Service, Threads};
-use crate::{files, http, origin};
+use crate::{beginning, files, http, origin};
 
 /// Why a node is not ready before it is open.
 const OPENING: &str = "it is opening its log and its state";
@@ -51,9 +49,9 @@ pub enum Error {
         /// What the system said.
         error: io::Error,
     },
-    /// Others can reach this new node, and `[tls]` sets no mode.
+    /// The configuration would leave a new node or cluster open by accident.
     #[error("{0}")]
-    NoTlsMode(String),
+    Unguarded(String),
     /// A port requires TLS, and there are no valid certificates.
     #[error("[tls] requires certificates: {0}")]
     Certificates(#[from] balsa_tls::Error),
@@ -74,20 +72,16 @@ pub enum Stop {
 /// After [`start::Error::Damaged`] and [`start::Error::StartsOver`], a new process must go on. This
 /// one has threads that still use the data directory.
 pub async fn serve(
-    config: Config,
+    mut config: Config,
     on_level: impl FnMut(tracing::Level) + Send + 'static,
     stops: &mut mpsc::Receiver<Stop>,
 ) -> Result<(), Error> {
-    let data_dir = &config.node.data_dir;
-    if let Some(why) = config.no_tls_mode().filter(|_| !meta::has_cluster(data_dir)) {
-        return Err(Error::NoTlsMode(why));
-    }
-    let security = Security::open(&config)?;
+    // Before probes are answered: the kubelet mounts a new Secret when the first probe succeeds.
+    let first = beginning::attempt(&mut config).await?;
     let client_port = Bound::new(config.node.client_addr, "client_addr")?;
     let peer_port = Bound::new(config.node.peer_addr, "peer_addr")?;
     let http_port = Bound::new(config.node.http_addr, "http_addr")?.listen()?;
     let fatal = Fatal::default();
-    let files = files::watch(config.clone(), security.clone(), &fatal, on_level);
     let (mut clients, mut others) = (Servers::new(&fatal), Servers::new(&fatal));
     let (doing, metrics) = (watch::Sender::new(OPENING.into()), Arc::new(Metrics::opening()));
     let (opening, open) =
@@ -96,6 +90,15 @@ pub async fn serve(
     let threads = Threads::start(config.node.client_threads, &fatal);
     let stages = Stages { opening, open: Arc::clone(&open), clients: threads.clone() };
     others.start(http_port, http::port(), stages);
+    let security = tokio::select! {
+        biased;
+        security = beginning::finish(first, &mut config, &doing) => security?,
+        _ = stops.recv() => return Ok(()),
+    };
+
+    doing.send_replace(OPENING.into());
+    let files = files::watch(config.clone(), security.clone(), &fatal, on_level);
+    let data_dir = &config.node.data_dir;
     let opened = async {
         let consensus = origin::examine(&config, config.consensus(security.peers.clone())).await?;
         let origin = consensus.origin.clone();
@@ -150,6 +153,7 @@ pub async fn serve(
         sessions: sessions.clone(),
         origins: security.origins.clone(),
         made_up: api::MadeUpUsers::of(&config.settings.source),
+        outsiders: security.outsiders.clone(),
     };
     origin::note(&origin, Origin::note_start).await;
     let (tls, access_of_clients) = (security.clients.clone(), access(&security.clients));

@@ -1,5 +1,6 @@
 //! New certificates, for clusters without another CA.
 
+use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
@@ -17,14 +18,57 @@ use crate::Error;
 use crate::certificates::{read_certificates, read_key};
 use crate::subject::node_uri;
 
-const YEAR: Duration = Duration::days(365);
-const CA_VALIDITY: Duration = Duration::days(3650);
+const CLIENT_VALIDITY: Duration = Duration::days(365);
+/// Of a CA and of the nodes' certificate. A cluster stops when either expires, and nothing renews
+/// them by itself.
+const CLUSTER_VALIDITY: Duration = Duration::days(100 * 365);
 /// Certificates are already valid this long before their creation, because clocks differ.
 const CLOCK_DIFFERENCE: Duration = Duration::hours(1);
+
+/// Names in each node's certificate: those for clients on the same machine, and `balsa`, which
+/// clients with a list of addresses expect (docs/modules/clients.md).
+const USUAL_NAMES: [&str; 4] = ["127.0.0.1", "::1", "balsa", "localhost"];
+
+/// These names and the usual ones, in order.
+pub fn with_usual_names(names: impl IntoIterator<Item = String>) -> Vec<String> {
+    let names: BTreeSet<_> = USUAL_NAMES.map(str::to_owned).into_iter().chain(names).collect();
+    names.into_iter().collect()
+}
 
 /// The library's default is P-384, with which a node takes milliseconds for each handshake.
 fn new_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
+/// A certificate and its private key.
+pub struct Pem {
+    /// As in a `.crt` file.
+    pub certificate: String,
+    /// As in a `.key` file.
+    pub key: String,
+}
+
+impl std::fmt::Debug for Pem {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.certificate)
+    }
+}
+
+impl Pem {
+    /// A new CA called `name`.
+    pub fn of_new_authority(name: &str) -> Result<Self, Error> {
+        let mut params = params(name, &[], CLUSTER_VALIDITY)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let pair = new_key()?;
+        Ok(Self { certificate: params.self_signed(&pair)?.pem(), key: pair.serialize_pem() })
+    }
+
+    /// Writes `NAME.crt` and `NAME.key` into `dir`.
+    fn write(&self, dir: &Path, name: &str) -> Result<(), Error> {
+        write(&dir.join(format!("{name}.key")), &self.key, 0o600)?;
+        write(&dir.join(format!("{name}.crt")), &self.certificate, 0o644)
+    }
 }
 
 /// A CA, which issues certificates for nodes and clients.
@@ -32,21 +76,18 @@ fn new_key() -> Result<KeyPair, rcgen::Error> {
 pub struct Authority(Issuer<'static, KeyPair>);
 
 impl Authority {
-    /// The CA in `dir` (`ca.crt` and `ca.key`), or a new one called `name`, which is valid for 10
-    /// years.
+    /// The CA in `dir` (`ca.crt` and `ca.key`), or a new one called `name`.
     pub fn open_or_create(dir: &Path, name: &str) -> Result<Self, Error> {
         let [certificate, key] = ["ca.crt", "ca.key"].map(|file| dir.join(file));
-        if certificate.exists() || key.exists() {
-            return Self::open(&certificate, &key);
+        if !certificate.exists() && !key.exists() {
+            Pem::of_new_authority(name)?.write(dir, "ca")?;
         }
-        let mut params = params(name, &[], CA_VALIDITY)?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let pair = new_key()?;
-        let text = params.self_signed(&pair)?.pem();
-        write(&key, &pair.serialize_pem(), 0o600)?;
-        write(&certificate, &text, 0o644)?;
-        Ok(Self(Issuer::new(params, pair)))
+        Self::open(&certificate, &key)
+    }
+
+    /// The CA with this certificate and key.
+    pub fn of(ca: &Pem) -> Result<Self, Error> {
+        Ok(Self(Issuer::from_ca_cert_pem(&ca.certificate, KeyPair::from_pem(&ca.key)?)?))
     }
 
     fn open(path: &Path, key: &Path) -> Result<Self, Error> {
@@ -62,41 +103,24 @@ impl Authority {
         Ok(Self(Issuer::from_ca_cert_der(&own, pair)?))
     }
 
-    /// Writes `tls.crt` and `tls.key` into `dir`, for all nodes of `cluster`. They are valid for a
-    /// year. Clients can reach the nodes at `names`: DNS names, which may begin with `*.`, and IP
-    /// addresses.
+    /// Writes [the nodes' certificate](Self::for_nodes) into `dir`, as `tls.crt` and `tls.key`.
     pub fn issue_node(&self, dir: &Path, cluster: &str, names: &[String]) -> Result<(), Error> {
-        self.issue_node_for(YEAR, dir, cluster, names)
+        self.for_nodes(cluster, names)?.write(dir, "tls")
     }
 
-    /// The same, for as long as a new CA lasts. It is for operators who have not asked for
-    /// certificates, and so do not plan to renew them.
-    pub fn issue_lasting_node(
-        &self,
-        dir: &Path,
-        cluster: &str,
-        names: &[String],
-    ) -> Result<(), Error> {
-        self.issue_node_for(CA_VALIDITY, dir, cluster, names)
-    }
-
-    fn issue_node_for(
-        &self,
-        validity: Duration,
-        dir: &Path,
-        cluster: &str,
-        names: &[String],
-    ) -> Result<(), Error> {
+    /// A certificate for all nodes of `cluster`. Clients can reach the nodes at `names`: DNS names,
+    /// which may begin with `*.`, and IP addresses.
+    pub fn for_nodes(&self, cluster: &str, names: &[String]) -> Result<Pem, Error> {
         let is_host =
             |name: &str| ServerName::try_from(name.strip_prefix("*.").unwrap_or(name)).is_ok();
         if let Some(name) = names.iter().find(|name| !is_host(name)) {
             return Err(Error(format!("'{name}' is neither a host name nor an IP address")));
         }
-        let mut params = params(cluster, names, validity)?;
+        let mut params = params(cluster, names, CLUSTER_VALIDITY)?;
         params.subject_alt_names.push(SanType::URI(node_uri(cluster).try_into()?));
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        self.issue(dir, "tls", &params)
+        self.sign(&params)
     }
 
     /// Writes `NAME.crt` and `NAME.key` into `dir`, for a client called `name`. They are valid for
@@ -109,7 +133,7 @@ impl Authority {
                  have letters, digits, '-', '_', '.' and '@', and must not be 'ca' or 'tls'"
             )));
         }
-        let mut params = params(name, &[], YEAR)?;
+        let mut params = params(name, &[], CLIENT_VALIDITY)?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         self.issue(dir, name, &params)
     }
@@ -121,11 +145,12 @@ impl Authority {
         name: &str,
         params: &CertificateParams,
     ) -> Result<(), Error> {
-        let [path, key] = ["crt", "key"].map(|kind| dir.join(format!("{name}.{kind}")));
+        self.sign(params)?.write(dir, name)
+    }
+
+    fn sign(&self, params: &CertificateParams) -> Result<Pem, Error> {
         let pair = new_key()?;
-        let certificate = params.signed_by(&pair, &self.0)?;
-        write(&key, &pair.serialize_pem(), 0o600)?;
-        write(&path, &certificate.pem(), 0o644)
+        Ok(Pem { certificate: params.signed_by(&pair, &self.0)?.pem(), key: pair.serialize_pem() })
     }
 }
 

@@ -6,7 +6,7 @@ use x509_parser::parse_x509_certificate;
 
 /// Prefixes of other callers' names, which a URI in a certificate must not have. The name
 /// `operator` needs no prefix, because every URI has a colon.
-const RESERVED: [&str; 4] = ["cert:", "jwt:", "module:", "token:"];
+const RESERVED: [&str; 5] = ["cert:", "jwt:", "module:", "serviceaccount:", "token:"];
 
 /// The name in the first of these verified certificates. `None` if it has expired since: it is
 /// verified only once for all connections of a TLS session.

@@ -135,7 +135,8 @@ impl Settings {
         }
         merge(&mut all, listed);
         merge(&mut all, self.sections.clone());
-        if !self.tokens.is_empty() && !all.contains_key("allow") {
+        let has_callers = !self.tokens.is_empty() || all.contains_key("issuer");
+        if has_callers && !all.contains_key("allow") {
             merge(&mut all, toml! { allow = [{ who = ["*"], call = ["*"] }] });
         }
         for (name, token) in &self.tokens {

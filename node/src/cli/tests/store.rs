@@ -164,7 +164,12 @@ impl Cluster {
             "Rows" => self.rows(&RowsRequest::decode(message).unwrap()),
             "ConsoleToken" => {
                 let (token, client_addr) = ("7f".into(), format!("balsa-{node}:6000"));
-                self.reply(&ConsoleTokenResponse { token, client_addr, tls: true })
+                self.reply(&ConsoleTokenResponse {
+                    token,
+                    client_addr,
+                    tls: true,
+                    remote_tls: true,
+                })
             }
             "DeepCheck" => {
                 let request = DeepCheckRequest::decode(message).unwrap();

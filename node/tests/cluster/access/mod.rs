@@ -2,6 +2,7 @@
 
 mod accidents;
 mod advice;
+mod closed;
 mod issuers;
 pub(crate) mod listeners;
 mod pasted_secrets;

@@ -94,7 +94,8 @@ async fn without_rules_clients_read_the_place_of_a_mistake_and_no_value() {
     let wasm = balsa_engine::testing::module_wasm("balsa-sdk-large");
     let files = [File { name: "balsa-sdk-large", wasm: &wasm, allow_breaking: false }];
     let setup = Setup { replicas: 1, modules: Some(&files), ..Setup::default() };
-    let cluster = Cluster::start(setup).await;
+    let mut cluster = Cluster::start(setup).await;
+    cluster.adopt_token_without_rule(setup).await;
     let node = &cluster.nodes[0];
     let issuer = format!(
         "[[issuer]]\nurl = 'http://a:SECRET2@{}'\naudience = 'a'\ndiscovery = true\n\
@@ -102,8 +103,8 @@ async fn without_rules_clients_read_the_place_of_a_mistake_and_no_value() {
         node.http_address()
     );
     for (lines, told) in [
+        (&*issuer, ": bearer_file>"),
         ("config = { api_key = 'SECRET' }", "config.api_key is unknown"),
-        (&issuer, ": bearer_file>"),
         ("config = { greeting = 'SECRET' }\nhide_config = true", "hidden_configs: [\"balsa"),
     ] {
         let toml = cluster.toml(setup) + &lines.replace("SECRET", SECRET);
@@ -119,9 +120,7 @@ async fn without_rules_clients_read_the_place_of_a_mistake_and_no_value() {
 async fn only_operators_read_hidden_settings() {
     let wasm = balsa_engine::testing::module_wasm("balsa-sdk-large");
     let files = [File { name: "balsa-sdk-large", wasm: &wasm, allow_breaking: false }];
-    let security = allow(&["*"], "*");
-    let setup =
-        Setup { replicas: 2, modules: Some(&files), security: &security, ..Setup::default() };
+    let setup = Setup { replicas: 2, modules: Some(&files), ..Setup::default() };
     let cluster = Cluster::start(setup).await;
     let toml = format!("{}config = {{ greeting = '{SECRET}' }}\n", cluster.toml(setup));
     let all_say = async |text: &str| {
@@ -143,7 +142,7 @@ async fn only_operators_read_hidden_settings() {
 
     // The second file is not carried out, so the settings of the first stay.
     for (toml, said) in [
-        (toml + "hide_config = true", "hidden_configs: [\"balsa-sdk-large\"]"),
+        (toml.clone() + "hide_config = true", "hidden_configs: [\"balsa-sdk-large\"]"),
         (cluster.toml(setup).replace("balsa-sdk-large.wasm", "missing.wasm"), "missing.wasm"),
     ] {
         cluster.put_all("balsa.toml", toml.as_bytes());
@@ -154,4 +153,14 @@ async fn only_operators_read_hidden_settings() {
         let whole = node.operators_status().await.unwrap().nodes.remove(0).desired.unwrap();
         assert_eq!((&whole.hash, &whole.modules), (&shown.hash, &shown.modules));
     }
+
+    // With a rule, some callers may call nothing.
+    cluster.put_all("balsa.toml", (toml + &allow(&["token:ci"], "*")).as_bytes());
+    until("the rule is in force", async || {
+        let desired = node.operators_status().await?.nodes.remove(0).desired?;
+        let is_denied = node.client().deep_check(0).await.is_err();
+        (is_denied && desired.hidden_configs.is_empty()).then_some(())
+    })
+    .await;
+    assert_eq!(public(&cluster).await.lines().find(|line| line.contains(SECRET)), None);
 }

@@ -9,14 +9,14 @@ use crate::harness::volume::Volume;
 use crate::harness::{Ca, Cluster, Node, Setup, balsa, turn, until};
 
 /// Gives the nodes of `cluster` the certificates of a new CA.
-fn certify(cluster: &Cluster) -> Volume {
+pub(super) fn certify(cluster: &Cluster) -> Volume {
     let ca = Ca::create(cluster.dir(), "ca");
     let files = Volume::new(cluster.dir().join("tls"));
     ca.renew(&files, &[&ca]);
     files
 }
 
-async fn has_mode(node: &Node, mode: &str) {
+pub(super) async fn has_mode(node: &Node, mode: &str) {
     until(&format!("the peer port of {} is {mode}", node.name), async || {
         node.own_status().await.filter(|status| status.tls_peers == mode)
     })

@@ -223,6 +223,19 @@ impl Cluster {
         fs::rename(draft, self.dir().join("balsa.toml")).unwrap();
     }
 
+    /// Restarts a cluster with modules as one that has had a token but no rule since 0.5.0. Only
+    /// such a cluster accepts further credentials without a rule.
+    pub(crate) async fn adopt_token_without_rule(&mut self, setup: Setup<'_>) {
+        let token = format!("[[token]]\nname = 'old'\nhash = '{}'\n", "5f".repeat(32));
+        for node in &mut self.nodes {
+            assert!(node.terminate().await.success());
+            fs::remove_file(node.data_dir.join("accepted-guards")).unwrap();
+        }
+        self.give_all(Setup { security: &token, ..setup });
+        self.start_all();
+        self.ready().await;
+    }
+
     /// `toml` with the addresses of two nodes exchanged.
     pub(crate) fn exchanged(&self, toml: &str, [one, other]: [u16; 2]) -> String {
         let address = |ordinal, place| format!("\"127.0.0.1:{}\"", self.base + 3 * ordinal + place);

@@ -192,6 +192,11 @@ impl Client {
         self.ask("Operator/ChangeEffects", change, all).await
     }
 
+    /// Shows who would lose access if the cluster were closed. If `confirmed`, also closes it.
+    pub async fn close(&self, confirmed: bool) -> Result<admin::CloseResponse, Error> {
+        self.ask("Operator/Close", &admin::CloseRequest { confirmed }, all).await
+    }
+
     /// A token for the console of the node that answers.
     pub async fn console_token(&self) -> Result<admin::ConsoleTokenResponse, Error> {
         self.ask("Operator/ConsoleToken", &admin::ConsoleTokenRequest {}, attempt_timeout).await

@@ -459,7 +459,8 @@ impl StateMachine {
         Reply::ok()
     }
 
-    fn apply_policy(&mut self, policy: pb::Policy) -> Reply {
+    fn apply_policy(&mut self, mut policy: pb::Policy) -> Reply {
+        policy.closed |= self.view.policy.is_closed();
         self.txn.put(Key::Policy.encode(), policy.encode_to_vec());
         self.view.policy = Arc::new(policy.into());
         Reply::ok()

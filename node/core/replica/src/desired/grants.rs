@@ -105,7 +105,7 @@ pub(crate) fn is_within(rule: &Rule, file: &Policy) -> bool {
 
     let granted = policy::Policy::from(file.clone());
     let own: Vec<_> = file.rules.iter().flat_map(by_caller).collect();
-    granted.has_rules()
+    granted.is_restricted()
         && by_caller(rule).iter().all(|part| {
             let alike =
                 own.iter().find(|it| Rule { call: part.call.clone(), ..(*it).clone() } == *part);

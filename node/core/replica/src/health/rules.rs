@@ -3,10 +3,14 @@
 //! No broken module or limit delays a revocation; only new [`grants`] wait for a
 //! module. No missing line widens access: a cluster that has had rules keeps one, for nobody,
 //! when its files have none.
+//!
+//! The policy also says whether the cluster is closed. The files decide that only for the first
+//! policy of a cluster. Later, only an operator closes a cluster, and nothing opens it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use balsa_protocol::admin::DesiredState;
 use balsa_protocol::command::{People, Policy, Rule};
 
 use crate::base::{Applied, Base, Files, Lifecycle};
@@ -17,6 +21,9 @@ use crate::service::{Result, ServiceError};
 
 /// Why a node that has started does not serve yet.
 pub(super) const NO_RULES: &str = "the access rules of balsa.toml are not in force yet";
+
+/// The first apply version in which a cluster can be closed.
+pub const CLOSED_APPLY_VERSION: u32 = 14;
 
 /// A policy without its rules for nobody, and whether it has any.
 fn effect(mut policy: Policy) -> (Policy, bool) {
@@ -60,6 +67,7 @@ impl Rules {
         let files: Vec<_> =
             states.values().map(|it| it.policy.clone().unwrap_or_default()).collect();
         let mut next = next_policy(in_force, &files, voters)?;
+        next.closed |= self.begins_closed(states.values());
         if next.rules == in_force.rules {
             return Some((next, Vec::new()));
         }
@@ -85,6 +93,14 @@ impl Rules {
 
         let awaited = grants::hold_back(&mut next, &in_force.clone().into(), &methods);
         Some((next, awaited.into_iter().map(String::from).collect()))
+    }
+
+    /// Whether the cluster has not begun to serve, and must be closed when it does. One voter's
+    /// files are enough, so that a voter that answers late cannot leave the cluster open.
+    fn begins_closed<'a>(&self, mut states: impl Iterator<Item = &'a DesiredState>) -> bool {
+        !self.applied.has_module()
+            && states.any(|state| state.begins_closed)
+            && self.applied.apply_version() >= CLOSED_APPLY_VERSION
     }
 
     /// A warning for each module for which new grants wait.
@@ -137,8 +153,8 @@ impl Rules {
     pub(crate) fn rules_warning(&self) -> Option<String> {
         let (in_force, files) = (self.applied.reader().policy(), self.files.get());
         let rules = files.desired.policy.as_ref().map_or(&[][..], |policy| &policy.rules);
-        let is_closed = rules.is_empty() && in_force.pb().rules == [Rule::default()];
-        is_closed.then(|| {
+        let admits_nobody = in_force.pb().rules == [Rule::default()] && !in_force.is_closed();
+        (rules.is_empty() && admits_nobody).then(|| {
             "balsa.toml has no [[allow]] any more, so nobody may call modules; to open the cluster \
              to anyone, add one with who = [\"*\"] and call = [\"*\"]"
                 .to_owned()

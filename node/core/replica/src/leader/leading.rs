@@ -9,6 +9,7 @@ use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::operate_response::Done;
 
 use super::alarms::Alarms;
+use super::closing::Closing;
 use super::edits::Edits;
 use super::effects::Effects;
 use super::members::{ChangeLock, Members};
@@ -39,6 +40,7 @@ pub(crate) struct Leading {
     effects: Arc<Effects>,
     outbox: Outbox,
     edits: Edits,
+    closing: Closing,
 }
 
 impl Leading {
@@ -64,6 +66,7 @@ impl Leading {
             effects,
             outbox: Outbox::new(base, writes),
             edits: Edits::new(base, writes),
+            closing: Closing::new(base, health),
         })
     }
 
@@ -108,6 +111,10 @@ impl Leading {
             Call::EditRows(request) => {
                 let edited = Some(Box::new(self.edits.carry_out(request).await?));
                 return Ok(Done { edited, ..Done::default() });
+            }
+            Call::Close(request) => {
+                let close = Some(self.closing.close(request.confirmed, &self.modules).await?);
+                return Ok(Done { close, ..Done::default() });
             }
             Call::ChangeEffects(change) => {
                 changed = Some(self.outbox.change(change, self.effects()).await?);

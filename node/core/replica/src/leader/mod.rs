@@ -1,6 +1,7 @@
 //! What only a leader does. It exists for one term.
 
 mod alarms;
+mod closing;
 mod edits;
 mod effects;
 mod leading;

@@ -40,6 +40,7 @@ pub(crate) use self::auth::access::Access;
 pub(crate) use self::auth::issuers::{Issuers, KeySet};
 pub(crate) use self::auth::made_up::MadeUpUsers;
 pub(crate) use self::auth::origins::Origins;
+pub(crate) use self::auth::outsiders::Outsiders;
 pub(crate) use self::auth::senders::{Sender, Senders};
 pub(crate) use self::auth::sessions::Sessions;
 pub(crate) use self::entry::ClientApi;

@@ -52,6 +52,9 @@ pub struct Issuer {
     /// The limit of those, together with the claims that rules name.
     #[serde(default, deserialize_with = "bytes::<{ 8 * KIB }, { 32 * KIB }, _, _>")]
     pub max_claims_bytes: Option<u64>,
+    /// Only for the issuer that a node in a pod has by itself: the pod's namespace.
+    #[serde(skip)]
+    pub(crate) namespace: Option<String>,
 }
 
 impl Issuer {
@@ -126,7 +129,7 @@ impl Transport {
 }
 
 /// Whether the host of a URL is this machine.
-pub(crate) fn is_loopback(url: &str) -> bool {
+pub fn is_loopback(url: &str) -> bool {
     let url = url.parse::<Uri>().unwrap_or_default();
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())

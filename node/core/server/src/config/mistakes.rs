@@ -26,11 +26,6 @@ impl Config {
                 warnings.push(format!("[[rate]] names {name:?}, but there is no such [[module]]"));
             }
         }
-        if policy.rules.is_empty() && !(policy.tokens.is_empty() && self.issuers.is_empty()) {
-            let text = "there is no [[allow]], so no caller needs a token in a new cluster, and \
-                        nobody may call one that has had rules";
-            warnings.push(text.into());
-        }
         let is_for_all = |rule: &Rule| rule.who.iter().any(|who| who == "*");
         if policy.rules.iter().any(|rule| is_for_all(rule) && !rule.operate.is_empty()) {
             warnings.push("an [[allow]] lets anyone operate the cluster, even anonymously".into());
@@ -40,10 +35,10 @@ impl Config {
             warnings
                 .push(format!("{url} is no claim `iss`; an issuer's url ends before /.well-known"));
         }
-        warnings.extend(self.names_of_issuers());
+        warnings.extend(self.ignored_names());
         for (at, token) in policy.tokens.iter().enumerate() {
             let name = caller(token).concat();
-            if self.policy.has_rules()
+            if self.policy.is_restricted()
                 && !self.policy.names((&*name).into())
                 && !policy.rules.iter().any(is_for_all)
             {
@@ -82,47 +77,21 @@ impl Config {
         }
         if self.tls.clients_cert.is_some() && self.tls.clients == Mode::Off {
             warnings.push("tls.clients_cert is ignored: tls.clients is \"off\"".into());
-        } else if self.tls.clients_ca.is_some() && !self.policy.has_rules() {
-            warnings.push("without an [[allow]], clients need no certificate of clients_ca".into());
-        }
-        for (key, is_set, addr) in [
-            ("clients", self.tls.has_clients, self.node.client_addr),
-            ("peers", self.tls.has_peers, self.node.peer_addr),
-        ] {
-            if self.tls.has_mode && !is_set && !addr.ip().is_loopback() {
-                warnings.push(format!("tls.{key} is not set, so a new node has no TLS at {addr}"));
-            }
         }
         warnings.dedup();
         warnings
     }
 
-    /// Issuers whose users have the same names, and names that are ignored.
-    fn names_of_issuers(&self) -> Vec<String> {
-        let (mut urls, mut warnings) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
-        for issuer in &self.issuers {
-            let (url, name) = (&*issuer.url, name_of(&self.issuers, &issuer.url));
-            urls.entry(name).or_default().insert(url);
-            if let Some((own, first)) = issuer.name.as_deref().zip(name)
-                && own != first
-            {
-                warnings.push(format!(
-                    "the name {own:?} is ignored: an earlier [[issuer]] with the url {url} has the \
-                     name {first:?}"
-                ));
-            }
-        }
-
-        for (name, urls) in urls.into_iter().filter(|(_, urls)| urls.len() > 1) {
-            warnings.push(format!(
-                "the issuers {} share the callers jwt:{}, so modules take users with the same \
-                 subject for one; give each [[issuer]] its own `name`, but leave the one whose \
-                 callers modules have stored as it is",
-                Vec::from_iter(urls).join(" and "),
-                qualified(name, "SUBJECT")
-            ));
-        }
-        warnings
+    /// Names of issuers that are ignored.
+    fn ignored_names(&self) -> impl Iterator<Item = String> {
+        self.issuers.iter().filter_map(|issuer| {
+            let (url, own) = (&issuer.url, issuer.name.as_deref()?);
+            let first = name_of(&self.issuers, url).filter(|first| *first != own)?;
+            Some(format!(
+                "the name {own:?} is ignored: an earlier [[issuer]] with the url {url} has the \
+                 name {first:?}"
+            ))
+        })
     }
 
     /// Whether an issuer has this name. `None` asks for one that has no name.
@@ -154,9 +123,13 @@ impl Config {
             (_, name) if name.ends_with('*') => "`who` has no patterns".into(),
             // It may be one that is pushed.
             ("module", _) => return None,
+            ("serviceaccount", name) if name.contains(':') => {
+                "an account of another namespace is serviceaccount:NAMESPACE/NAME".into()
+            }
+            ("serviceaccount", _) => return None,
             (kind, name) if !["cert", "urn"].contains(&kind) && !name.starts_with("//") => {
                 "only a certificate with this URI has that name; others begin with cert:, token:, \
-                 user:, jwt: or module:"
+                 user:, jwt:, serviceaccount: or module:"
                     .into()
             }
             _ if [self.tls.clients, self.tls.peers] == [Mode::Off; 2] => {

@@ -9,6 +9,7 @@
 //! [`Config::check_modules`] does.
 
 mod archive;
+mod half_protections;
 mod issuer;
 mod mistakes;
 mod network;
@@ -34,10 +35,9 @@ use balsa_engine::platform::allowance::Allowance;
 use balsa_engine::wasm::binary;
 use serde::Deserialize;
 
-pub use self::issuer::Issuer;
-pub(crate) use self::issuer::{
-    Transport, is_loopback, name_of, one_or_more, qualified, split_qualified,
-};
+pub(crate) use self::half_protections::Accepted;
+pub use self::issuer::{Issuer, is_loopback};
+pub(crate) use self::issuer::{Transport, name_of, one_or_more, qualified, split_qualified};
 pub(crate) use self::network::Network;
 pub(crate) use self::policy::RIGHTS;
 pub use self::secrets::without_secrets;
@@ -141,6 +141,23 @@ pub struct Node {
     pub compression: Compression,
     /// How long clients are served after SIGTERM.
     pub drain_wait: Duration,
+}
+
+impl Node {
+    /// Whether only this machine reaches the client port. A port on loopback with another
+    /// advertised address is behind a proxy.
+    fn has_local_clients(&self) -> bool {
+        is_local(self.client_addr, &self.member.client_addr)
+    }
+
+    /// The same for the peer port.
+    pub fn has_local_peers(&self) -> bool {
+        is_local(self.peer_addr, &self.member.peer_addr)
+    }
+}
+
+fn is_local(bound: SocketAddr, advertised: &str) -> bool {
+    bound.ip().is_loopback() && is_loopback(&format!("http://{advertised}"))
 }
 
 /// Which larger responses are compressed, if their client accepts that.
@@ -435,7 +452,13 @@ impl Config {
             )
         });
         let general = even.into_iter().chain(replaced).chain(self.no_tls_mode());
+        let general = general.chain(self.half_protections());
         general.chain(self.access_warnings()).chain(self.archive_warning()).collect()
+    }
+
+    /// Whether a new cluster with this configuration is closed.
+    pub fn begins_closed(&self) -> bool {
+        self.tls.clients != Mode::Off && !self.node.has_local_clients()
     }
 
     /// A message if others can reach this node, and `[tls]` sets no mode. A new node does not start

@@ -125,7 +125,7 @@ pub(super) fn policy(
     let mut rules =
         rules.into_iter().map(|rule| rule.check(issuers)).collect::<Result<Vec<_>, _>>()?;
     rules.sort_by_cached_key(Message::encode_to_vec);
-    let policy = pb::Policy { tokens, rules, targets };
+    let policy = pb::Policy { tokens, rules, targets, closed: false };
     match policy.encoded_len() {
         0..=POLICY_BYTES_MAX => Ok(policy.into()),
         bytes => Err(format!(
@@ -136,7 +136,7 @@ pub(super) fn policy(
 }
 
 /// These tokens, with a rule that allows nothing.
-pub(super) fn closed(policy: &Policy) -> Policy {
+pub(super) fn for_nobody(policy: &Policy) -> Policy {
     pb::Policy { rules: vec![pb::Rule::default()], ..policy.pb().clone() }.into()
 }
 
@@ -194,7 +194,7 @@ pub(super) fn callers<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>,
         who == "*" || parts.is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty())
     };
     let expected = "\"cert:NAME\", \"token:NAME\", \"jwt:SUBJECT\", \"module:NAME\", \
-                    \"user:NAME\", a certificate's URI, or \"*\"";
+                    \"user:NAME\", \"serviceaccount:NAME\", a certificate's URI, or \"*\"";
     list(from, is_caller, expected)
 }
 

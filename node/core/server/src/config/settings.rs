@@ -14,7 +14,7 @@ use toml::de::{DeTable, DeValue, Deserializer};
 use toml::{Spanned, Table, Value};
 
 use super::nodes::File;
-use super::policy::closed;
+use super::policy::for_nobody;
 use super::secrets::without_secrets;
 use super::value::MIB;
 use super::{Config, beside, target};
@@ -334,8 +334,8 @@ impl Config {
                 (valid, config) = (tried, loaded);
             }
         }
-        if wants_rules && !config.policy.has_rules() {
-            config.policy = closed(&config.policy);
+        if wants_rules && !config.policy.is_restricted() {
+            config.policy = for_nobody(&config.policy);
         }
         Some(config)
     }

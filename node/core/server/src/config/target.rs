@@ -334,7 +334,7 @@ mod tests {
         let mail = MAIL.replace("\"b\", \"a\"", "\"a\", \"b\"");
         let first = policy(format!("{MAIL}{URL}{other}"));
         assert_eq!(first, policy(format!("{other}{mail}url_file = \"u\"\n{defaults}")));
-        assert!(!first.has_rules());
+        assert!(!first.is_restricted());
         let own = policy(format!("{MAIL}{URL}retry_on = [429, \"404\", \"not_found\"]"));
         assert_eq!(own.pb().targets[0].retry_on, [5, 404, 429]);
         let own = policy(format!("{MAIL}{URL}retry_on = []\n{OAUTH2}"));

@@ -310,7 +310,31 @@ fn a_port_that_others_can_reach_needs_a_tls_mode() {
     assert_eq!(load(&format!("{open}[tls]\nclients = \"off\"")).no_tls_mode(), None);
     assert_eq!(load("").no_tls_mode(), None);
     let half = load(&format!("{open}[tls]\npeers = \"off\"")).warnings();
-    assert_eq!(half, ["tls.clients is not set, so a new node has no TLS at 0.0.0.0:6000"]);
+    assert_eq!(
+        half,
+        ["others can reach 0.0.0.0:6000, and nothing guards that port of a new cluster: set \
+          tls.clients to \"required\", or to \"off\" if a firewall restricts the port"]
+    );
+}
+
+#[test]
+fn a_new_cluster_is_closed_if_others_reach_its_client_port_unless_tls_is_off() {
+    let (bound, proxied) = ("client_addr = '0.0.0.0:6000'\n", "advertise_client_addr = 'a:6000'\n");
+    for (node, clients, is_closed) in [
+        (format!("{bound}{proxied}"), "optional", true),
+        (format!("{bound}{proxied}"), "required", true),
+        (format!("{bound}{proxied}"), "off", false),
+        (proxied.into(), "optional", true),
+        ("advertise_client_addr = 'localhost:6000'\n".into(), "required", false),
+        (String::new(), "required", false),
+    ] {
+        let config = load(&format!("[node]\n{node}[tls]\ndir = 'tls'\nclients = {clients:?}"));
+        assert_eq!(config.begins_closed(), is_closed, "{node} {clients}");
+        assert_eq!(config.half_protections(), [""; 0]);
+    }
+
+    let peers = "[node]\npeer_addr = '192.0.2.1:6001'\n[tls]\ndir = 'tls'\npeers = 'optional'";
+    assert!(load(peers).half_protections()[0].contains("set tls.peers to"));
 }
 
 #[test]
@@ -514,7 +538,7 @@ fn access_that_is_ignored_or_can_never_match_has_a_warning() {
         (who("module:*"), "`who` has no patterns"),
         (who("cert:ann"), "TLS is off"),
         (who("tokn:ci"), "only a certificate with this URI"),
-        (token("ci"), "no caller needs a token"),
+        (token("ci"), "an open cluster admits callers without one"),
         (who("jwt:ann") + issuer + &token("ci"), "no [[allow]] names token:ci"),
         (who("*") + &token("a") + &token("b"), "token:b is ignored"),
         (people("*"), "no [[issuer]] has exactly this url"),

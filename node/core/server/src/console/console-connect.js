@@ -100,7 +100,7 @@ export async function operate(work) {
     return await work({ token: session?.session });
   } catch (error) {
     if (error instanceof Failure && error.reason === "UNKNOWN_METHOD" && session) {
-      leave();
+      forget();
       throw new Failure({ message: "Your session has ended: `balsa console` prints a new link." });
     }
     throw error;
@@ -113,9 +113,15 @@ export const operator = (method, request) =>
 /** @param {string} right */
 export const may = (right) => session?.operate?.includes(right);
 
-export function leave() {
+function forget() {
   session = undefined;
   sessionStorage.removeItem("session");
+}
+
+/** Ends the session on the node, so that a copy of its token is useless. */
+export async function leave() {
+  await call(`${ADMIN}EndConsoleSession`, { session: session?.session });
+  forget();
 }
 
 /** Exchanges the token of a link for a session, and removes it from the address. */

@@ -114,8 +114,8 @@ impl Node {
 
     fn start(&self) -> Option<Watcher> {
         let (path, data_dir) = (Some(self.path("balsa.toml")), Some(self.path("data")));
-        let config = Source { path, data_dir, ..Source::default() }.load().ok()?;
-        let security = Security::open(&config).ok()?;
+        let mut config = Source { path, data_dir, ..Source::default() }.load().ok()?;
+        let security = Security::open(&mut config, false).ok()?;
         security.remember_in(config.node.data_dir.clone());
         Some(Watcher::new(config, security))
     }

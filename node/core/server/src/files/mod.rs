@@ -46,7 +46,10 @@ use tracing::Level;
 
 pub(crate) use self::security::Security;
 pub use self::security::check;
-pub use self::tls::{CREATE_OR_OPT_OUT, raised_tls_modes, required_peer_tls, tls_to_peers};
+pub(crate) use self::tls::has_run_open;
+pub use self::tls::{
+    CREATE_OR_OPT_OUT, is_closed, raised_tls_modes, required_peer_tls, tls_to_peers,
+};
 use crate::config::{self, Config, Module, Settings, Target};
 
 /// Longer than a tick of any file system's clock.
@@ -179,6 +182,7 @@ impl Watcher {
             is_reachable: admits_peers || !client_addr.ip().is_loopback(),
             has_open_peers: admits_peers || is_meant_to_close,
             is_tls_raised: self.security.is_raised(),
+            outsiders: self.security.outsiders.list(),
             ..read.unwrap_or_else(|| self.state.clone())
         };
         let is_new = state != self.state;
@@ -196,7 +200,7 @@ impl Watcher {
         // Earlier values stay masked, since the node may still use them.
         let mut mask = (*self.state.mask).clone();
         file.mask_values(&mut mask);
-        let config = self.config.settings.source.load().unwrap_or_else(|error| {
+        let mut config = self.config.settings.source.load().unwrap_or_else(|error| {
             file.mask_error(&error, &mut mask);
             retry |= matches!(error, config::Error::Unreadable { .. });
             let guarded = self.config.with_new_guards();
@@ -206,6 +210,7 @@ impl Watcher {
             });
             guarded.unwrap_or_else(|| self.config.clone())
         });
+        problems.extend(self.security.screen(&mut config));
         let now = stamps(&config);
         let mut modules = Vec::new();
         let is_settled = self.unsettled < UNSETTLED_MAX;
@@ -344,7 +349,8 @@ fn desired(config: &Config, modules: Vec<ModuleSpec>) -> DesiredState {
     let policy = Some(config.policy.pb().clone()).filter(|policy| *policy != Policy::default());
     let state = DesiredState { modules, limits, policy, ..DesiredState::default() };
     let hash = if state.modules.is_empty() { Bytes::new() } else { digest(&state) };
-    DesiredState { hash, has_fixed_keys: config.sets_idempotency_keys(), ..state }
+    let has_fixed_keys = config.sets_idempotency_keys();
+    DesiredState { hash, has_fixed_keys, begins_closed: config.begins_closed(), ..state }
 }
 
 fn digest(message: &impl Message) -> Bytes {

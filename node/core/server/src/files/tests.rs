@@ -60,8 +60,8 @@ fn config(dir: &Path) -> Config {
 }
 
 fn watcher(dir: &Path) -> Watcher {
-    let config = config(dir);
-    let security = Security::open(&config).unwrap();
+    let mut config = config(dir);
+    let security = Security::open(&mut config, false).unwrap();
     Watcher::new(config, security)
 }
 
@@ -249,9 +249,12 @@ fn the_client_port_can_have_its_own_certificate_and_ca() {
         Authority::open_or_create(&dir, name).unwrap().issue_node(&dir, "balsa", &[]).unwrap();
     };
     world.put("balsa.toml", format!("{ONE}{OWN}"));
-    assert!(Security::open(&config(&root)).is_err(), "a node does not start without the files");
+    assert!(
+        Security::open(&mut config(&root), false).is_err(),
+        "a node does not start without the files"
+    );
     issue("pki");
-    assert!(Security::open(&config(&root)).is_ok());
+    assert!(Security::open(&mut config(&root), false).is_ok());
     assert_eq!((world.settled().1, clients.mode()), (String::new(), Mode::Required));
     assert!(peers.certificates().is_none());
 
@@ -298,7 +301,7 @@ fn a_node_does_not_start_if_its_last_tls_modes_cannot_be_read() {
     let dir = tempfile::tempdir().unwrap();
     put(dir.path(), "balsa.toml", b"[node]\ndata_dir = \".\"\n");
     put(dir.path(), "tls-modes", br#"{"clients":"requirf"#);
-    let error = Security::open(&config(dir.path())).err().expect("it is damaged");
+    let error = Security::open(&mut config(dir.path()), false).err().expect("it is damaged");
     assert!(error.to_string().contains("tls-modes: the last TLS modes cannot be read"), "{error}");
 }
 
@@ -306,7 +309,7 @@ fn a_node_does_not_start_if_its_last_tls_modes_cannot_be_read() {
 fn a_node_that_requires_certificates_does_not_start_without_them() {
     let dir = tempfile::tempdir().unwrap();
     put(dir.path(), "balsa.toml", b"[tls]\ndir = \"tls\"\nclients = \"required\"\n");
-    let error = Security::open(&config(dir.path())).err().expect("there are no files");
+    let error = Security::open(&mut config(dir.path()), false).err().expect("there are no files");
     assert!(error.to_string().contains("tls/tls.crt"), "{error}");
 }
 
@@ -415,7 +418,7 @@ fn a_file_beside_the_certificates_closes_optional_peers() {
     assert_eq!(modes(&mut world), (Mode::Off, Mode::Off, true));
 
     let dir = root.join("tls");
-    Authority::open_or_create(&dir, "ca").unwrap().issue_lasting_node(&dir, "balsa", &[]).unwrap();
+    Authority::open_or_create(&dir, "ca").unwrap().issue_node(&dir, "balsa", &[]).unwrap();
     assert_eq!(modes(&mut world), (Mode::Optional, Mode::Optional, true));
     world.put("tls/peers-required", "");
     assert_eq!(modes(&mut world), (Mode::Optional, Mode::Required, false));
@@ -431,4 +434,35 @@ fn a_file_beside_the_certificates_closes_optional_peers() {
     assert!(!world.settled().1.is_empty() && peers.mode() == Mode::Required, "nor an accident");
     fs::rename(root.join("lost"), &dir).unwrap();
     assert_eq!(modes(&mut world), (Mode::Optional, Mode::Required, false));
+}
+
+#[test]
+fn an_edit_that_introduces_half_a_protection_is_rejected_and_an_old_one_stays() {
+    let token = format!("[[token]]\nname = 'ci'\nhash = '{}'\n", "5f".repeat(32));
+    let rule = "[[allow]]\nwho = ['*']\ncall = ['*']\n";
+    let issuer = |url| format!("[[issuer]]\nurl = '{url}'\naudience = 'b'\njwks = 'keys.json'\n");
+    let (one, two) = (issuer("a"), issuer("a") + &issuer("z"));
+    let keys = crate::api::tests::issuers::key_set().to_string();
+
+    for (before, after, rejected, tokens, issuers) in [
+        (String::new(), token.clone(), "the new credentials are rejected", 0, 0),
+        (String::new(), one.clone(), "the new credentials are rejected", 0, 0),
+        (String::new(), token.clone() + rule, "", 1, 0),
+        (token.clone() + rule, token.clone(), "", 1, 0),
+        (token.clone(), token.clone() + &one, "", 1, 1),
+        (one + rule, two.clone() + rule + &token, "the [[issuer]] z is rejected", 1, 1),
+        (two.clone() + rule, two + rule + &token, "", 1, 2),
+    ] {
+        let files = [("a.wasm", &wasm(1)[..]), ("keys.json", keys.as_bytes())];
+        let before = format!("{ONE}{before}");
+        let mut world = World::new(&[files[0], files[1], ("balsa.toml", before.as_bytes())]);
+        world.put("balsa.toml", format!("{ONE}{after}"));
+
+        let (_, problems) = world.settled();
+        assert!(problems.starts_with(rejected), "{after}: {problems}");
+        assert_eq!(problems.is_empty(), rejected.is_empty(), "{after}: {problems}");
+        let config = &world.watcher.config;
+        let used = (config.policy.pb().tokens.len(), config.issuers.len());
+        assert_eq!(used, (tokens, issuers), "{after}");
+    }
 }

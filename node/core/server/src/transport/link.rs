@@ -29,6 +29,8 @@ pub(crate) struct Connection {
     pub(crate) certificate: Option<Arc<balsa_tls::Presented>>,
     /// Whether it came through the node's Unix socket.
     pub(crate) is_local: bool,
+    /// Whether it came through loopback, and so crosses no network.
+    pub(crate) is_loopback: bool,
     /// The round trip of its handshake; zero if it is not known.
     pub(crate) round_trip: Duration,
 }
@@ -62,6 +64,8 @@ pub(crate) struct Link {
     pub(super) is_http1: AtomicBool,
     /// Whether it has had a request that says that it was forwarded.
     pub(super) is_shared: AtomicBool,
+    /// Whether it is known if its client would lose access in a closed cluster.
+    pub(crate) is_surveyed: AtomicBool,
     /// Whether it has reached its age.
     pub(super) is_old: AtomicBool,
     /// Cancelled when the connection takes no new calls. Streams of requests end then.
@@ -91,6 +95,7 @@ impl Link {
             connection: OnceLock::new(),
             is_http1: AtomicBool::new(false),
             is_shared: AtomicBool::new(false),
+            is_surveyed: AtomicBool::new(false),
             is_old: AtomicBool::new(false),
             closing: CancellationToken::new(),
             ending: CancellationToken::new(),

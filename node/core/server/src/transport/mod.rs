@@ -168,10 +168,14 @@ impl Listener for TcpListener {
         tls: &Identity,
     ) -> io::Result<(Self::Stream, Connection)> {
         let round_trip = platform::current().round_trip(stream.as_fd()).unwrap_or_default();
+        let is_loopback = stream.peer_addr().is_ok_and(|it| it.ip().to_canonical().is_loopback());
         let (stream, certificate) = tls.accept(TcpStream::from_std(stream)?).await?;
         let encrypted = matches!(stream, Either::Right(_));
         let certificate = certificate.map(Arc::new);
-        Ok((stream, Connection { encrypted, certificate, round_trip, ..Connection::default() }))
+        Ok((
+            stream,
+            Connection { encrypted, certificate, round_trip, is_loopback, is_local: false },
+        ))
     }
 }
 

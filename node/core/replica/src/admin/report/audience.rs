@@ -58,14 +58,15 @@ pub(super) fn withhold_files(node: &mut NodeStatus, public: &[String]) {
     }
 }
 
-/// Removes the settings that any node's file hides or that their module has not accepted, and the
-/// hashes that would confirm a guess.
-pub(super) fn withhold_settings(nodes: &mut [NodeStatus], active: &Registry) {
+/// Removes modules' settings, and the hashes that would confirm a guess. Where anyone may call the
+/// modules, the settings stay that a module has accepted and that no node's file hides.
+pub(super) fn withhold_settings(nodes: &mut [NodeStatus], active: &Registry, audience: Audience) {
     let states = nodes.iter().filter_map(|node| node.desired.as_ref());
     let hidden: Vec<_> = states.flat_map(|state| state.hidden_configs.clone()).collect();
     let is_public = |spec: &ModuleSpec| {
         let is_accepted = active.get(&spec.name).is_some_and(|it| it.config == spec.config);
-        !hidden.contains(&spec.name) && (is_accepted || spec.config.is_empty())
+        let is_shown = is_accepted && audience == Audience::Open;
+        !hidden.contains(&spec.name) && (is_shown || spec.config.is_empty())
     };
     for state in nodes.iter_mut().filter_map(|node| node.desired.as_mut()) {
         for spec in state.modules.iter_mut().filter(|spec| !is_public(spec)) {

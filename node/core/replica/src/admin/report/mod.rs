@@ -194,7 +194,7 @@ impl Report {
         let names = names.filter(|_| audience != Audience::Anyone);
         let warnings = self.warnings(&nodes, &causes, &tasks, audience);
         if audience != Audience::Operators {
-            audience::withhold_settings(&mut nodes, view.registry());
+            audience::withhold_settings(&mut nodes, view.registry(), audience);
         }
         let notes = self.new_cluster(&nodes).into_iter().chain(names);
         admin::StatusResponse {
@@ -229,8 +229,8 @@ impl Report {
         let expiry = certificates.and_then(|own| expires_soon(&own, wall_clock_ms()));
         let archive = self.archive.lock().clone();
         let lost = self.cluster.lost().map(|lost| lost.advice());
-        let has_rules = self.applied.reader().policy().has_rules();
-        let masked = |text: String| if has_rules { text } else { files.mask.apply(&text) };
+        let is_restricted = self.applied.reader().policy().is_restricted();
+        let masked = |text: String| if is_restricted { text } else { files.mask.apply(&text) };
 
         let readiness = self.fitness.readiness();
         let first_failure = readiness.checks.iter().find(|check| check.is_blocking());
@@ -238,6 +238,7 @@ impl Report {
             public_problems: expiry.into_iter().chain(lost).collect(),
             has_silent_disk: first_failure.is_some_and(|check| check.name == Fitness::DISK_ANSWERS),
             is_tls_raised: files.is_tls_raised,
+            outsiders: files.outsiders.clone(),
         };
 
         let status = admin::NodeStatus {
@@ -289,7 +290,7 @@ impl Report {
             transfers: self.transfers(),
             tls_clients: files.clients.to_string(),
             tls_peers: self.volume.config().tls.mode().to_string(),
-            open: files.is_reachable && self.applied.has_module() && !has_rules,
+            open: files.is_reachable && self.applied.has_module() && !is_restricted,
             open_peers: files.has_open_peers,
         };
         (status, causes)

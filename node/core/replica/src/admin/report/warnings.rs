@@ -120,8 +120,8 @@ fn open_in_words(nodes: &[admin::NodeStatus]) -> Option<String> {
     let open: Vec<_> = nodes.iter().filter(|node| node.open).map(|node| &*node.name).collect();
     (!open.is_empty()).then(|| {
         format!(
-            "the cluster is open: anyone who can reach {} may call all modules; add an [[allow]] \
-             to balsa.toml, with who = [\"*\"] if that is intended",
+            "the cluster is open: anyone who can reach {} may call all modules; run `balsa close`, \
+             or add an [[allow]] to balsa.toml, with who = [\"*\"] if that is intended",
             open.join(", ")
         )
     })

@@ -58,6 +58,8 @@ pub(crate) struct Modules {
     checks: Arc<Checks>,
     term: Arc<Term>,
     notes: Arc<Notes>,
+    /// Held from reading the policy until the next one is logged.
+    policy_lock: tokio::sync::Mutex<()>,
 }
 
 impl Modules {
@@ -82,6 +84,7 @@ impl Modules {
             checks: checks.clone(),
             term: term.clone(),
             notes,
+            policy_lock: tokio::sync::Mutex::default(),
         })
     }
 

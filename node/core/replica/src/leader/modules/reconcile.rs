@@ -130,6 +130,7 @@ impl Modules {
     /// The policy and the limits need no agreement on modules. They come first, since new modules
     /// and their migrations run under them.
     async fn reconcile_settings(&self) -> Result<(), Undecided> {
+        let _changing = self.policy_lock.lock().await;
         let (view, (states, voters)) = (self.applied.view(), self.agreement.desired_states());
         let policy =
             self.rules.wanted_policy(view.policy().pb()).filter(|new| new != view.policy().pb());
@@ -147,6 +148,14 @@ impl Modules {
         Ok(())
     }
 
+    /// Closes the cluster, and keeps its rules.
+    pub(in crate::leader) async fn close_policy(&self) -> Result<(), Undecided> {
+        let _changing = self.policy_lock.lock().await;
+        self.quorum.read_index().await?;
+        let in_force = self.applied.reader().policy();
+        self.set_policy(pb::Policy { closed: true, ..in_force.pb().clone() }).await
+    }
+
     async fn set_limits(&self, limits: Replicated, has_fixed_keys: bool) -> Result<(), Undecided> {
         let set = pb::SetLimits { limits: Some(limits.into()), has_fixed_keys };
         let (index, _) = self.log_change(Kind::SetLimits(set)).await?;
@@ -157,10 +166,11 @@ impl Modules {
     async fn set_policy(&self, policy: pb::Policy) -> Result<(), Undecided> {
         let (tokens, rules, targets) =
             (policy.tokens.len(), policy.rules.len(), policy.targets.len());
+        let closed = policy.closed;
         let set = pb::SetPolicy { policy: Some(policy) };
         let (index, _) = self.log_change(Kind::SetPolicy(set)).await?;
         tracing::info!(
-            target: "balsa::audit", index, tokens, rules, targets, "access rules changed"
+            target: "balsa::audit", index, tokens, rules, targets, closed, "access rules changed"
         );
         Ok(())
     }

@@ -26,6 +26,7 @@ use balsa_replica::Replica;
 use balsa_replica::service::{
     AdminBackend, Backend, BackupError, Consistency, PushPermit, ServiceError,
 };
+use balsa_tls::Mode;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use http::{HeaderValue, Method, StatusCode, Version};
@@ -307,6 +308,14 @@ impl<B: Backend + AdminBackend> Admin for AdminService<B> {
         let operator = operator.name;
         Ok(Response::new(pb::ConsoleSessionResponse { session, operator, operate, made_up_users }))
     }
+
+    async fn end_console_session(
+        &self,
+        request: Request<pb::EndConsoleSessionRequest>,
+    ) -> Result<Response<pb::EndConsoleSessionResponse>, Status> {
+        self.access.sessions.end(&request.into_inner().session, Instant::now());
+        Ok(Response::new(pb::EndConsoleSessionResponse {}))
+    }
 }
 
 /// `balsa.admin.v1.Operator` changes the cluster, or reads all of its state.
@@ -484,6 +493,14 @@ impl<B: Backend + AdminBackend> Operator for OperatorService<B> {
         Ok(Response::new(done.map_err(of_error)?.changed.unwrap_or_default()))
     }
 
+    async fn close(
+        &self,
+        request: Request<pb::CloseRequest>,
+    ) -> Result<Response<pb::CloseResponse>, Status> {
+        let done = self.backend.operate(Call::Close(request.into_inner())).await;
+        Ok(Response::new(done.map_err(of_error)?.close.unwrap_or_default()))
+    }
+
     async fn console_token(
         &self,
         request: Request<pb::ConsoleTokenRequest>,
@@ -492,7 +509,8 @@ impl<B: Backend + AdminBackend> Operator for OperatorService<B> {
         Ok(Response::new(pb::ConsoleTokenResponse {
             token: self.sessions.token(&operator, Instant::now()),
             client_addr: self.sessions.client_addr.clone(),
-            tls: self.sessions.require_tls(),
+            tls: self.sessions.tls() == Mode::Required,
+            remote_tls: self.sessions.tls() != Mode::Off && self.backend.policy().is_closed(),
         }))
     }
 }

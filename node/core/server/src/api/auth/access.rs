@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use balsa_engine::policy::{OPERATOR, Policy, ROWS};
+use balsa_engine::policy::{INSIDER, OPERATOR, Policy, ROWS};
 use balsa_engine::wasm::{Method, MethodKind};
 use balsa_protocol::admin::operator_server;
 use balsa_protocol::limits::METHOD_BYTES_MAX;
@@ -15,6 +15,7 @@ use balsa_protocol::{DOMAIN, Reason};
 use balsa_replica::service::{Audience, ServiceError};
 use balsa_tls::{Identity, Mode, Presented};
 use http::HeaderMap;
+use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
@@ -23,6 +24,7 @@ use super::credential::{Credential, Proof};
 use super::issuers::{Invalid, Issuers};
 use super::made_up::MadeUpUsers;
 use super::origins::Origins;
+use super::outsiders::Outsiders;
 use super::senders::Senders;
 use super::sessions::Sessions;
 use crate::api::wire::message::once;
@@ -53,6 +55,8 @@ pub(crate) struct Access {
     pub(crate) origins: Origins,
     /// The users of `balsa dev`.
     pub(crate) made_up: MadeUpUsers,
+    /// Who would lose access if the cluster were closed.
+    pub(crate) outsiders: Outsiders,
 }
 
 /// What a caller sees beyond what anyone does.
@@ -75,6 +79,19 @@ impl Access {
         Err(failure(Reason::TlsRequired, message))
     }
 
+    /// Refuses a token or a password that has crossed a network in plaintext, so that its client
+    /// is corrected before it is put to use. An open cluster and `"off"` allow that.
+    pub(crate) fn check_secrecy(&self, usage: &Usage, policy: &Policy) -> Result<(), Status> {
+        let connection = usage.connection();
+        let is_secret = connection.encrypted || connection.is_loopback || connection.is_local;
+        if is_secret || !policy.is_closed() || self.tls.mode() == Mode::Off {
+            return Ok(());
+        }
+        let message = "this cluster accepts tokens and passwords only with TLS: use \
+                       https://HOST:PORT and its ca.crt (docs/operating/security.md#pods)";
+        Err(failure(Reason::TlsRequired, message))
+    }
+
     /// Returns the caller, if it may call this method of a module. The `sender` of a webhook is
     /// the caller, whatever token or certificate it has.
     pub(crate) fn admit(
@@ -85,13 +102,18 @@ impl Access {
         policy: &Policy,
         method: &Method,
     ) -> Result<Credential, Status> {
+        self.survey_client(headers, usage, policy);
         let credential =
             sender.cloned().map_or_else(|| self.identify(headers, usage, policy), Ok)?;
         if policy.may_call(credential.caller(), &method.path, method.kind) {
             return Ok(credential);
         }
         let method = method.path.trim_start_matches('/');
-        Err(not_allowed(&credential.name, method, &format!("call = [{method:?}]")))
+        let mut needed = format!("call = [{method:?}]");
+        if policy.is_closed() && credential.name.is_empty() {
+            needed += ", or a credential (docs/operating/security.md#closed-by-default)";
+        }
+        Err(not_allowed(&credential.name, method, &needed))
     }
 
     /// Refuses a call to one of the node's own services, if the caller has no right to it. Returns
@@ -120,11 +142,12 @@ impl Access {
             Some((operator_server::SERVICE_NAME, method)) => {
                 let credential = identify().await?;
                 self.check_operator(&credential, method, policy)?;
+                self.survey_operator(&credential, method, usage, policy);
                 let (operator, from) = (&credential.name, address(usage.from));
                 tracing::info!(target: AUDIT, operator, method, from, "operator's call");
                 Ok(Some(credential))
             }
-            _ if path == DEEP_CHECK && policy.has_rules() => {
+            _ if path == DEEP_CHECK && policy.is_restricted() => {
                 let credential = identify().await?;
                 let caller = credential.caller();
                 let may = policy.names(caller)
@@ -155,6 +178,7 @@ impl Access {
         let session = authorization.and_then(|value| value.strip_prefix("Bearer "));
         let operator = session.and_then(|it| self.sessions.operator(it, Instant::now()));
         let Some(operator) = operator else { return Ok(None) };
+        self.check_secrecy(usage, policy)?;
         self.check_again(&operator, || Arc::clone(policy)).map_err(|lapsed| {
             let why = format!("this session has ended: {}", lapsed.message());
             failure(Reason::Unauthenticated, &why)
@@ -192,16 +216,16 @@ impl Access {
         if rights[0] == ROWS {
             needed += ", which \"*\" does not include, or a node's socket (--socket)";
         }
-        if !policy.has_rules() {
+        if !policy.is_restricted() {
             needed += "; the first rule also closes the cluster to all clients that have none";
         }
         Err(not_allowed(&operator.name, method, &needed))
     }
 
-    /// Without rules, anyone may operate through a port that does not require TLS, but not edit
-    /// rows. Nodes always may, since they can do the same as peers.
+    /// In an open cluster without rules, anyone may operate through a port that does not require
+    /// TLS, but not edit rows. Nodes always may, since they can do the same as peers.
     pub(crate) fn may_operate(&self, operator: &Credential, right: &str, policy: &Policy) -> bool {
-        let is_open = !policy.has_rules() && !self.requires_tls() && right != ROWS;
+        let is_open = !policy.is_restricted() && !self.requires_tls() && right != ROWS;
         is_open || self.is_node(operator) || policy.may_operate(operator.caller(), right)
     }
 
@@ -211,12 +235,12 @@ impl Access {
 
     /// Whether a caller gets the text and the backtrace of a panic, which can show others' data.
     pub(crate) fn shows_traps(&self, caller: &Credential, policy: &Policy) -> bool {
-        !policy.has_rules() || self.may_operate(caller, "modules", policy)
+        !policy.is_restricted() || self.may_operate(caller, "modules", policy)
     }
 
     /// What the status and the history show to a caller, or to a console's session.
     pub(crate) fn shows(&self, headers: &HeaderMap, usage: &Usage, policy: &Arc<Policy>) -> Shown {
-        if !policy.has_rules() {
+        if !policy.is_restricted() {
             let is_local = usage.connection().is_local;
             let files = if is_local { Audience::Operators } else { Audience::Open };
             return Shown { data: true, files };
@@ -240,6 +264,9 @@ impl Access {
         credential: &Credential,
         policy: impl FnOnce() -> Arc<Policy>,
     ) -> Result<(), Status> {
+        if credential.session.as_ref().is_some_and(CancellationToken::is_cancelled) {
+            return Err(failure(Reason::Unauthenticated, "its operator has ended the session"));
+        }
         match &credential.proof {
             None => Ok(()),
             Some(Proof::Token(hash)) => {
@@ -297,9 +324,12 @@ impl Access {
         // The header is ignored until callers are configured, because proxies can pass on tokens
         // that are for other services.
         let has_callers =
-            policy.has_rules() || !policy.pb().tokens.is_empty() || !self.issuers.is_empty();
+            policy.is_restricted() || !policy.pb().tokens.is_empty() || !self.issuers.is_empty();
         let credential = match has_callers.then(|| bearer(headers)).transpose()?.flatten() {
-            Some(token) => self.by_token(token, policy).map_err(invalid_token)?,
+            Some(token) => {
+                self.check_secrecy(usage, policy)?;
+                self.by_token(token, policy).map_err(invalid_token)?
+            }
             None => self.by_certificate(usage, policy)?,
         };
         if credential.name.len() > NAME_BYTES_MAX || credential.name.contains(char::is_control) {
@@ -325,7 +355,7 @@ impl Access {
                 (self.issuers.caller(&token)?, claims, Proof::Jwt(token))
             }
         };
-        Ok(Credential { name, claims, proof: Some(proof) })
+        Ok(Credential { name, claims, proof: Some(proof), session: None })
     }
 
     /// Closes the connection if its certificate is not valid any more.
@@ -343,7 +373,9 @@ impl Access {
             return Err(failure(Reason::Unauthenticated, why));
         }
         let proof = Some(Proof::Certificate(Arc::clone(certificate)));
-        Ok(Credential { proof, ..certificate.name.as_str().into() })
+        let is_insider = policy.is_closed() && self.tls.is_node(&certificate.name);
+        let claims = if is_insider { INSIDER.into() } else { String::new() };
+        Ok(Credential { claims, proof, ..certificate.name.as_str().into() })
     }
 
     /// Clients retry this error: they may have a newer certificate for their next connection.

@@ -7,6 +7,7 @@ use balsa_engine::policy::{Caller, Policy};
 use balsa_replica::service::{Backend, ServiceError};
 use balsa_tls::Presented;
 use futures::future::{BoxFuture, FutureExt, pending};
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::access::Access;
@@ -25,6 +26,8 @@ pub(crate) struct Credential {
     pub(crate) claims: String,
     /// `None` for anonymous callers, for webhooks, and on the socket.
     pub(super) proof: Option<Proof>,
+    /// In a session of the console: cancelled when the operator ends the session.
+    pub(super) session: Option<CancellationToken>,
 }
 
 #[derive(Debug, Clone)]

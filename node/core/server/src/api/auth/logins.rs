@@ -119,7 +119,7 @@ impl Logins {
 
 /// Whether users can log in.
 pub(crate) fn are_on(policy: &Policy) -> bool {
-    policy.has_rules() && users(policy).next().is_some()
+    policy.is_restricted() && users(policy).next().is_some()
 }
 
 #[cfg(test)]
@@ -135,7 +135,7 @@ mod tests {
     async fn a_wrong_password_delays_only_its_name_at_its_address() {
         let tokens = vec![PasswordHash::new("right").entry("ann".into())];
         let policy =
-            Policy::from(pb::Policy { tokens, rules: vec![<_>::default()], targets: vec![] });
+            Policy::from(pb::Policy { tokens, rules: vec![<_>::default()], ..Default::default() });
         let logins = Logins { pause: LONG, ..Logins::new() };
         assert!(logins.token(&policy, 1, "ann", "right").await.is_ok());
         assert!(logins.token(&policy, 1, "ann", "wrong").await.is_err());

@@ -13,6 +13,7 @@ use balsa_protocol::ids::hex;
 use balsa_tls::{Identity, Mode};
 use blake3::Hash;
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 
 use super::credential::Credential;
 
@@ -37,9 +38,9 @@ impl Sessions {
         Self { client_addr, clients, ..Self::default() }
     }
 
-    /// Whether the client port requires TLS.
-    pub(crate) fn require_tls(&self) -> bool {
-        self.clients.mode() == Mode::Required
+    /// The TLS of the client port.
+    pub(crate) fn tls(&self) -> Mode {
+        self.clients.mode()
     }
 
     /// Returns a token for one session of `operator`.
@@ -49,8 +50,16 @@ impl Sessions {
 
     /// Exchanges a token for a session; returns that and its operator.
     pub(crate) fn begin(&self, token: &str, now: Instant) -> Option<(String, Credential)> {
-        let operator = self.tokens.take(token, now)?;
+        let session = Some(CancellationToken::new());
+        let operator = Credential { session, ..self.tokens.take(token, now)? };
         Some((self.sessions.issue(&operator, now, SESSION_AGE_MAX), operator))
+    }
+
+    /// Ends a session and its streams.
+    pub(crate) fn end(&self, session: &str, now: Instant) {
+        if let Some(streams) = self.sessions.take(session, now).and_then(|it| it.session) {
+            streams.cancel();
+        }
     }
 
     /// The operator of a session.

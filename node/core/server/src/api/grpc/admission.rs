@@ -80,13 +80,14 @@ pub(super) async fn admit<'a, B: Backend>(
     core.backend.rules_hold().map_err(of_error)?;
     let is_login = options.login()?.is_some();
     let check = || {
+        let policy = core.backend.policy();
         // It needs no rule, and its client may still send a token that has ended.
         if is_login {
+            core.access.check_secrecy(usage, &policy)?;
             return Ok((false, Credential::default()));
         }
-        let policy = core.backend.policy();
         if options.is_probe {
-            return Ok((!policy.has_rules(), Credential::default()));
+            return Ok((!policy.is_restricted(), Credential::default()));
         }
         let caller = core.access.admit(sender.as_ref(), &headers, usage, &policy, method)?;
         if let Some(wait) = options.wait()? {

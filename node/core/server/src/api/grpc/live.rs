@@ -134,6 +134,7 @@ fn identify(
     for route in routes.filter(|route| route.options.has_token_metadata()) {
         route.options.move_token(&mut headers);
     }
+    core.access.survey_client(&headers, usage, &policy);
     let credential = core.access.identify(&headers, usage, &policy)?;
     let may = |it: &pb::Query| policy.may_call(credential.caller(), &it.method, MethodKind::Query);
     if credential.name.is_empty() && !queries.iter().any(may) {

@@ -39,7 +39,7 @@ const SECRET: Metadata = &[("authorization", "Bearer secret")];
 /// These rules, and the token `secret` of `token:ci`.
 fn policy(rules: Vec<Rule>) -> Policy {
     let hash = blake3::hash(b"secret").as_bytes().to_vec().into();
-    Policy { tokens: vec![Token { name: "ci".into(), hash }], rules, targets: Vec::new() }
+    Policy { tokens: vec![Token { name: "ci".into(), hash }], rules, ..Default::default() }
 }
 
 pub(super) fn rule(who: &str, call: &str, operate: &str) -> Rule {
@@ -252,7 +252,7 @@ async fn operators_at_the_port_for_peers_need_a_rule_or_the_certificate_of_a_nod
         (rules("modules"), Code::Ok),
         (rules("members"), Code::PermissionDenied),
     ] {
-        let policy = Policy { tokens: Vec::new(), rules, targets: Vec::new() };
+        let policy = Policy { tokens: Vec::new(), rules, ..Default::default() };
         let (addr, _) = peers_port(policy, files.access()).await;
         for (name, code) in
             [(None, Code::PermissionDenied), (Some("ann"), ann), (Some("tls"), Code::Ok)]

@@ -5,8 +5,8 @@ use std::time::Instant;
 use balsa_protocol::admin::admin_client::AdminClient;
 use balsa_protocol::admin::operator_client::OperatorClient;
 use balsa_protocol::admin::{
-    ConsoleSessionRequest, ConsoleTokenRequest, MethodsRequest, ModuleRetryRequest, RowsRequest,
-    StatusRequest,
+    ConsoleSessionRequest, ConsoleTokenRequest, EndConsoleSessionRequest, MethodsRequest,
+    ModuleRetryRequest, RowsRequest, StatusRequest,
 };
 use balsa_protocol::command::{Policy, Rule};
 use balsa_tls::Identity;
@@ -69,6 +69,24 @@ async fn a_session_has_the_current_rights_of_its_operator_at_the_client_port() {
     server.fake.set_policy(policy(&[]));
     let revoked = operator.rows(with_session(rows(), &begun.session)).await.unwrap_err();
     assert_eq!(revoked.code(), Code::PermissionDenied);
+}
+
+#[tokio::test]
+async fn an_ended_session_is_useless_also_for_its_open_streams() {
+    let sessions = sessions();
+    let server = server(&sessions).await;
+    let token = sessions.token(&"operator".into(), Instant::now());
+    let (session, in_stream) = sessions.begin(&token, Instant::now()).unwrap();
+    let mut operator = OperatorClient::new(server.channel().await);
+    let rows = || with_session(RowsRequest { module: "test".into(), ..<_>::default() }, &session);
+    operator.rows(rows()).await.unwrap();
+
+    let end = EndConsoleSessionRequest { session: session.clone() };
+    AdminClient::new(server.channel().await).end_console_session(end).await.unwrap();
+    let refused = operator.rows(rows()).await.unwrap_err();
+    assert_eq!(reason_of(&refused).unwrap().0, "UNKNOWN_METHOD");
+    let lapsed = Access::default().check_again(&in_stream, Default::default).unwrap_err();
+    assert_eq!(lapsed.code(), Code::Unauthenticated);
 }
 
 #[tokio::test]

@@ -29,7 +29,7 @@ use crate::api::auth::issuers::SavedKeys;
 fn policy(tokens: &[&str]) -> Policy {
     let hash = |token: &str| blake3::hash(token.as_bytes()).as_bytes().to_vec().into();
     let tokens = tokens.iter().map(|token| Token { name: "ci".into(), hash: hash(token) });
-    Policy { tokens: tokens.collect(), rules: vec![rule("*", "*", "*")], targets: Vec::new() }
+    Policy { tokens: tokens.collect(), rules: vec![rule("*", "*", "*")], ..Default::default() }
 }
 
 async fn server(change: impl FnOnce(&mut Options)) -> Server {

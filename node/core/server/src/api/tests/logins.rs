@@ -44,7 +44,7 @@ async fn the_module_gets_neither_password_nor_token() {
     assert_eq!(client.call("/door.Front/Enter", &[], ANN).await.failure().1, "LOGIN_OFF");
     let tokens = vec![PasswordHash::new("right").entry("ann".into())];
     let rules = vec![rule("user:ann", "*", "")];
-    server.fake.refresh_brings_policy(Policy { tokens, rules, targets: Vec::new() });
+    server.fake.refresh_brings_policy(Policy { tokens, rules, ..Default::default() });
     let answer = client.call("/door.Front/Enter", &[], ANN).await;
     let token = str::from_utf8(answer.message().strip_prefix(b"\x1a\x46").unwrap()).unwrap();
 

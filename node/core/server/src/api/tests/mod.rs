@@ -2,6 +2,7 @@
 
 mod access;
 mod calls;
+mod closed;
 mod commands;
 mod compression;
 mod console;

@@ -381,7 +381,7 @@ async fn all_steps_of_a_wait_are_calls_of_its_caller() {
         server.fake.set_policy(Policy {
             tokens: vec![Token { name: "ci".into(), hash }],
             rules,
-            targets: Vec::new(),
+            ..Policy::default()
         });
     };
     for methods in [["Take", "Await"], ["Take", "Put"], ["Await", "Put"]] {

@@ -469,7 +469,7 @@ async fn a_request_is_read_only_for_a_caller_that_is_allowed() {
     fake.set_policy(Policy {
         tokens: vec![Token { name: "ci".into(), hash }],
         rules: vec![rule],
-        targets: Vec::new(),
+        ..Policy::default()
     });
     let server = Server::start(fake).await;
     let allowed = [JSON[0], ("authorization", "Bearer secret")];

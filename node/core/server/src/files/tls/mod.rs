@@ -4,8 +4,8 @@
 //! data directory keeps the modes over a restart.
 //!
 //! The peer port is *raised* if it requires TLS although `balsa.toml` does not say "required". The
-//! file [`PEERS_REQUIRED`], a restored backup, or a raised member raises it. Only a line ends that:
-//! a file that has vanished may be a Secret that was created again.
+//! cluster's being closed, the file [`PEERS_REQUIRED`], a restored backup, or a raised member raises
+//! it. Only a line ends that: a file that has vanished may be a Secret that was created again.
 
 #[cfg(test)]
 mod tests;
@@ -42,7 +42,7 @@ const CREATE_OR_RELAX: &str = "Give the node its certificates, or create new one
 pub(crate) struct Ports {
     /// From the start of the node: later changes of the name have no effect.
     cluster: String,
-    /// Whether the peer port is on loopback.
+    /// Whether only this machine reaches the peer port.
     is_local: bool,
     /// `None` until the node is open.
     pub(super) members: Option<MembersTls>,
@@ -50,6 +50,17 @@ pub(crate) struct Ports {
     /// Also for connections to peers.
     pub(crate) peers: Identity,
     pub(super) modes: Modes,
+}
+
+/// What a node knows of its cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Standing {
+    #[default]
+    Open,
+    /// The node has no state yet, and its cluster may be closed.
+    New,
+    Closed,
 }
 
 /// The modes in force, and where their certificates are.
@@ -61,6 +72,8 @@ pub(super) struct Modes {
     /// With "optional", it is on its way to "off".
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_raised: bool,
+    #[serde(default)]
+    standing: Standing,
     dir: Option<PathBuf>,
     /// Certificate, key and CAs of the client port, if it has its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -89,8 +102,9 @@ struct PeerMode {
 
 impl Ports {
     /// Reads the files when the node starts, and also returns their problems. Fails if a port
-    /// requires certificates, and there are no valid ones.
-    pub(super) fn open(config: &Config) -> Result<(Self, Vec<String>), Error> {
+    /// requires certificates, and there are no valid ones. A node that `is_new` keeps strangers
+    /// out until it knows whether its cluster is closed.
+    pub(super) fn open(config: &Config, is_new: bool) -> Result<(Self, Vec<String>), Error> {
         let path = config.node.data_dir.join(FILE);
         let dir = &config.node.data_dir;
         let is_unfinished = dir.join(meta::RESTORING).exists() && !dir.join(meta::FILE).exists();
@@ -100,10 +114,11 @@ impl Ports {
             Err(NotFound | PermissionDenied) => Modes::default(),
             _ => Modes::load(&path)?,
         };
+        let standing = if is_new { Standing::New } else { modes.standing };
         let mut ports = Self {
             cluster: config.cluster.name.clone(),
-            is_local: config.node.peer_addr.ip().is_loopback(),
-            modes,
+            is_local: config.node.has_local_peers(),
+            modes: Modes { standing, ..modes },
             ..Self::default()
         };
 
@@ -138,7 +153,8 @@ impl Ports {
         let clients_files = tls.clients_files().or(before.clients_files.clone().filter(|_| stays));
         let clients_files = clients_files.filter(|_| clients != Mode::Off);
         let of_clients = clients_files.as_ref().map(Certificates::load_for_clients);
-        let modes = Modes { clients, peers, is_raised, dir, clients_files };
+        let standing = before.standing;
+        let modes = Modes { clients, peers, is_raised, standing, dir, clients_files };
         let is_needed = modes.needs_dir() || self.peers.certificates().is_some();
         let exist = |dir: &&Path| is_needed || FILES.iter().any(|file| dir.join(file).exists());
         let load = |dir| Certificates::load(dir, &self.cluster);
@@ -163,6 +179,12 @@ impl Ports {
         match said {
             Some(Mode::Optional) if has(PEERS_REQUIRED) => raised(Mode::Required, None),
             Some(Mode::Optional) if is_drill && !has(FILES[0]) => raised(Mode::Off, None),
+            Some(Mode::Optional) if before.standing == Standing::Closed => {
+                raised(Mode::Required, None)
+            }
+            Some(Mode::Optional) if before.standing == Standing::New => {
+                PeerMode { mode: Mode::Required, is_raised: false, why: None }
+            }
             Some(Mode::Optional) if is_remembered || is_learned => {
                 let why = format!(
                     "tls.peers stays \"required\", as this cluster has been. Add the empty file \
@@ -206,6 +228,17 @@ impl Ports {
     /// Whether the peer port requires TLS, although `balsa.toml` does not say "required".
     pub(super) fn is_raised(&self) -> bool {
         self.modes.is_raised && self.modes.peers == Mode::Required
+    }
+
+    /// Notes whether the state says that the cluster is closed, and returns whether that is news.
+    /// A state that is still catching up cannot open a closed node.
+    pub(super) fn learn(&mut self, is_closed: bool) -> bool {
+        let standing = if is_closed { Standing::Closed } else { Standing::Open };
+        let is_news = ![standing, Standing::Closed].contains(&self.modes.standing);
+        if is_news {
+            self.modes.standing = standing;
+        }
+        is_news
     }
 
     /// Whether what the members say can change the mode of the peer port.
@@ -252,6 +285,8 @@ impl Ports {
             clients: set("clients", &self.clients, of_clients, self.modes.clients, modes.clients),
             peers: set("peers", &self.peers, newest, self.modes.peers, modes.peers),
             is_raised: modes.is_raised,
+            // It may have been learned since the files were read.
+            standing: self.modes.standing,
             dir: modes.dir.and_then(|dir| std::path::absolute(dir).ok()),
             clients_files: modes.clients_files.map(|files| files.map(absolute)),
         };
@@ -315,7 +350,7 @@ impl Modes {
 
 /// The TLS of connections to peers, as a node with this configuration has it.
 pub fn tls_to_peers(config: &Config) -> Result<Identity, Error> {
-    Ok(Ports::open(config)?.0.peers)
+    Ok(Ports::open(config, false)?.0.peers)
 }
 
 /// The text of `tls-modes` for a restored node whose old cluster required TLS between its nodes.
@@ -334,4 +369,16 @@ pub fn required_peer_tls(data_dir: &Path) -> bool {
         Mode::Off => modes.is_raised,
     };
     path.exists() && Modes::load(&path).map_or(true, is_required)
+}
+
+/// Whether the node in `data_dir` has learned that its cluster is closed.
+pub fn is_closed(data_dir: &Path) -> bool {
+    Modes::load(&data_dir.join(FILE)).is_ok_and(|modes| modes.standing == Standing::Closed)
+}
+
+/// Whether the node in `data_dir` has run in an open cluster. Certificates that it had there may be
+/// from a CA that clients depend on.
+pub(crate) fn has_run_open(data_dir: &Path) -> bool {
+    let modes = Modes::load(&data_dir.join(FILE));
+    modes.is_ok_and(|modes| modes.standing == Standing::Open && modes.dir.is_some())
 }

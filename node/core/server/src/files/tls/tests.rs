@@ -66,7 +66,7 @@ impl Node {
     /// mode of the peer port, and the problems.
     fn run(&self, tls: &str, members: Option<MembersTls>) -> (Mode, String) {
         let config = self.config(tls);
-        let (mut ports, _) = Ports::open(&config).unwrap();
+        let (mut ports, _) = Ports::open(&config, false).unwrap();
         ports.members = members;
         let problems = ports.apply(ports.read(&config.tls));
         fs::write(self.path(FILE), serde_json::to_string(&ports.modes).unwrap()).unwrap();
@@ -74,7 +74,7 @@ impl Node {
     }
 
     fn why_it_does_not_start(&self, tls: &str) -> String {
-        Ports::open(&self.config(tls)).err().expect("it lacks certificates").to_string()
+        Ports::open(&self.config(tls), false).err().expect("it lacks certificates").to_string()
     }
 }
 
@@ -98,6 +98,30 @@ fn a_secret_that_is_created_again_keeps_the_peer_port_closed() {
         fs::write(node.marker(), "").unwrap();
         assert_eq!(node.run(OPTIONAL, None), (Mode::Required, String::new()));
     }
+}
+
+#[test]
+fn an_empty_node_requires_tls_until_it_learns_that_its_cluster_is_open() {
+    for (is_closed, mode) in [(false, Mode::Optional), (true, Mode::Required)] {
+        let node = Node::new(REACHABLE);
+        node.certify();
+        let config = node.config(OPTIONAL);
+        let (mut ports, _) = Ports::open(&config, true).unwrap();
+        assert_eq!((ports.peers.mode(), ports.is_raised()), (Mode::Required, false));
+
+        assert!(ports.learn(is_closed));
+        assert!(!ports.learn(false), "a state that is behind opens nothing");
+        assert_eq!(ports.apply(ports.read(&config.tls)), [""; 0]);
+        assert_eq!(ports.peers.mode(), mode);
+        fs::write(node.path(FILE), serde_json::to_string(&ports.modes).unwrap()).unwrap();
+        assert_eq!(node.run(OPTIONAL, None), (mode, String::new()), "after a restart");
+    }
+}
+
+#[test]
+fn a_node_behind_a_local_proxy_is_no_drill() {
+    let node = Node::restored("peer_addr = '127.0.0.1:6001'\nadvertise_peer_addr = 'a:6001'");
+    assert!(node.why_it_does_not_start(OPTIONAL).ends_with(CREATE_OR_OPT_OUT));
 }
 
 #[test]

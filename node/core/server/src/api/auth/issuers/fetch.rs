@@ -41,6 +41,8 @@ pub(super) struct Remote {
     bearer_file: Option<PathBuf>,
     refresh: Duration,
     keep_ms: u64,
+    /// No proxy reaches Kubernetes' API.
+    is_direct: bool,
 }
 
 /// A key set as a provider has sent it.
@@ -162,6 +164,7 @@ impl Remote {
             bearer_file: issuer.bearer_file.clone(),
             refresh: Duration::from_millis(issuer.refresh_ms()),
             keep_ms: issuer.keep_ms(),
+            is_direct: issuer.namespace.is_some(),
         }
     }
 
@@ -211,7 +214,8 @@ impl Remote {
             false => format!("{url}: {why}"),
         };
 
-        let client = http_client::for_url(url, self.ca.clone())?.build();
+        let client = http_client::for_url(url, self.ca.clone())?;
+        let client = if self.is_direct { client.no_proxy() } else { client }.build();
         let mut request = client.map_err(http_client::cause).map_err(failed)?.get(url);
         if let Some(path) = &self.bearer_file {
             let token = text::read(path).map_err(|error| format!("{}: {error}", path.display()))?;

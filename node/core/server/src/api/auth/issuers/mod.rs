@@ -7,6 +7,7 @@
 //! Verifying a signature takes longer than a small call, so verified tokens are remembered. Whether
 //! one is still accepted is decided anew each time.
 
+mod accounts;
 pub(super) mod claims;
 mod fetch;
 mod keys;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use balsa_engine::clock::wall_clock_ms;
-use balsa_engine::policy::Policy;
+use balsa_engine::policy::{INSIDER, Policy};
 use balsa_replica::desired::IssuerState;
 use futures::future::join_all;
 use jsonwebtoken::errors::ErrorKind;
@@ -25,6 +26,7 @@ use parking_lot::RwLock;
 use serde::Deserialize;
 use serde_json::Value;
 
+use self::accounts::Account;
 pub(crate) use self::fetch::Saved;
 use self::fetch::{Fetcher, Remote};
 pub(crate) use self::keys::KeySet;
@@ -162,8 +164,9 @@ impl Issuers {
         self.all.load().iter().filter_map(Issuer::fetcher).collect()
     }
 
+    /// Whether `balsa.toml` has no issuer.
     pub(crate) fn is_empty(&self) -> bool {
-        self.all.load().is_empty()
+        self.all.load().iter().all(|issuer| issuer.config.namespace.is_some())
     }
 
     /// Accepts a valid token.
@@ -195,13 +198,16 @@ impl Issuers {
     }
 
     /// The name of a token's caller: `jwt://NAME/SUBJECT`, or `jwt:SUBJECT` if its issuer has no
-    /// name.
+    /// name. A [ServiceAccount](Account) has its own form.
     pub(crate) fn caller(&self, token: &Verified) -> Result<String, Invalid> {
         let all = self.all.load();
         let configs = || all.iter().map(|issuer| &issuer.config);
         // It may be gone since the token was verified, and its name with it.
         if configs().all(|it| it.url != token.issuer) {
             return Err(Invalid::Issuer(token.issuer.clone()));
+        }
+        if let Some(account) = Account::of(token, configs()) {
+            return Ok(account.caller());
         }
         let name = config::name_of(configs(), &token.issuer);
         if name.is_none()
@@ -216,6 +222,9 @@ impl Issuers {
     /// The claims of a token that its `[[issuer]]` or a rule names, as they are in the log.
     pub(crate) fn claims(&self, token: &Verified, policy: &Policy) -> Result<String, Invalid> {
         let all = self.all.load();
+        if Account::of(token, all.iter().map(|it| &it.config)).is_some_and(Account::is_insider) {
+            return Ok(INSIDER.into());
+        }
         let own = all.iter().filter(|issuer| issuer.config.url == token.issuer);
         let limit = own.clone().filter_map(|issuer| issuer.config.max_claims_bytes).max();
         let limit = limit.map_or(claims::BYTES_MAX, |bytes| bytes as usize);

@@ -1,5 +1,7 @@
 //! Kubernetes' API, from a pod and with its ServiceAccount.
 
+pub mod secret;
+
 use std::path::Path;
 use std::time::Duration;
 use std::{env, fs};
@@ -7,24 +9,27 @@ use std::{env, fs};
 use reqwest::{Client, Method};
 use serde_json::Value;
 
+use crate::config::Issuer;
 use crate::http_client;
 
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-const TIMEOUT: Duration = Duration::from_secs(30);
 const ANSWER_BYTES_MAX: usize = 10 * 1024 * 1024;
+/// Of the tokens with which pods call Balsa.
+const AUDIENCE: &str = "balsa";
+/// How long an outage of the API may last before those tokens are refused.
+const KEEP_KEYS_MS: u64 = 30 * 24 * 3600 * 1000;
 
-/// A kind of object, with the path of its API.
+/// A kind of object, as in the paths of the API.
 #[derive(Debug, Clone, Copy)]
-pub struct Kind(&'static str, &'static str);
+pub(crate) struct Kind(&'static str);
 
 impl Kind {
-    pub const SECRET: Self = Self("api/v1", "secrets");
-    pub const CLAIM: Self = Self("api/v1", "persistentvolumeclaims");
-    pub const STATEFUL_SET: Self = Self("apis/apps/v1", "statefulsets");
+    pub(crate) const SECRET: Self = Self("secrets");
+    pub(crate) const CLAIM: Self = Self("persistentvolumeclaims");
 }
 
 /// The objects in the pod's namespace.
-pub struct Namespace {
+pub(crate) struct Namespace {
     client: Client,
     timeout: Duration,
     server: String,
@@ -32,19 +37,9 @@ pub struct Namespace {
     token: String,
 }
 
-impl std::fmt::Debug for Namespace {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.name)
-    }
-}
-
 impl Namespace {
-    pub fn of_pod() -> Result<Self, String> {
-        Self::of_pod_with_timeout(TIMEOUT)
-    }
-
     /// The pod's namespace, with a `timeout` for each request.
-    pub(crate) fn of_pod_with_timeout(timeout: Duration) -> Result<Self, String> {
+    pub(crate) fn of_pod(timeout: Duration) -> Result<Self, String> {
         let variable =
             |name| env::var(name).map_err(|_| format!("this is no pod: {name} is not set"));
         let (host, port) =
@@ -63,32 +58,44 @@ impl Namespace {
         Ok(Self { client, timeout, server, name, token })
     }
 
+    /// The issuer of the tokens of all ServiceAccounts. The pod's own token names that issuer.
+    pub(crate) fn issuer(&self) -> Option<Issuer> {
+        let claims: Value = jsonwebtoken::dangerous::insecure_decode_claims(&self.token).ok()?;
+        let account = Path::new(ACCOUNT);
+        Some(Issuer {
+            url: claims["iss"].as_str()?.to_owned(),
+            audience: vec![AUDIENCE.into()],
+            jwks_url: Some(format!("{}/openid/v1/jwks", self.server)),
+            ca: Some(account.join("ca.crt")),
+            bearer_file: Some(account.join("token")),
+            keep_ms: Some(KEEP_KEYS_MS),
+            namespace: Some(self.name.clone()),
+            ..Issuer::default()
+        })
+    }
+
     /// `None` if there is no such object.
-    pub fn get(&self, kind: Kind, name: &str) -> Result<Option<Value>, String> {
+    pub(crate) fn get(&self, kind: Kind, name: &str) -> Result<Option<Value>, String> {
         self.send(Method::GET, kind, &format!("/{name}"), None)
     }
 
-    pub fn create(&self, kind: Kind, object: &Value) -> Result<(), String> {
-        self.send(Method::POST, kind, "", Some(("application/json", object))).map(drop)
-    }
-
-    pub fn merge(&self, kind: Kind, name: &str, patch: &Value) -> Result<(), String> {
-        let body = Some(("application/merge-patch+json", patch));
-        self.send(Method::PATCH, kind, &format!("/{name}"), body).map(drop)
+    /// Creates an object, unless one with its name exists.
+    fn create(&self, kind: Kind, object: &Value) -> Result<(), String> {
+        self.send(Method::POST, kind, "", Some(object)).map(drop)
     }
 
     fn send(
         &self,
         method: Method,
-        Kind(api, kind): Kind,
+        Kind(kind): Kind,
         rest: &str,
-        body: Option<(&str, &Value)>,
+        body: Option<&Value>,
     ) -> Result<Option<Value>, String> {
-        let url = format!("{}/{api}/namespaces/{}/{kind}{rest}", self.server, self.name);
+        let url = format!("{}/api/v1/namespaces/{}/{kind}{rest}", self.server, self.name);
         let failed = |why: &str| format!("{method} {url}: {why}");
         let mut request = self.client.request(method.clone(), &url).bearer_auth(&self.token);
-        if let Some((form, json)) = body {
-            request = request.header("content-type", form).body(json.to_string());
+        if let Some(json) = body {
+            request = request.header("content-type", "application/json").body(json.to_string());
         }
 
         let answered = http_client::run(self.timeout, async {
@@ -103,6 +110,7 @@ impl Namespace {
         match status {
             status if status.is_success() => Ok(Some(answer)),
             status if status == 404 && method == Method::GET => Ok(None),
+            status if status == 409 && method == Method::POST => Ok(None),
             status => Err(failed(answer["message"].as_str().unwrap_or(status.as_str()))),
         }
     }
