@@ -188,6 +188,8 @@ class Balsa(Store):
                 clients_key = "{tls.key}"
                 clients_tls12_suites = {list(tls.tls12_suites)}
             """
+            if "[[allow]]" not in toml:
+                text += '[[allow]]\nwho = ["*"]\ncall = ["*"]\n'
         (directory / "balsa.toml").write_text(text)
 
     def command(self, node):

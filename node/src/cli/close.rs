@@ -14,9 +14,12 @@ use crate::common::{Error, Exit, Session, TIMEOUT, Terminal, blocking, node};
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-const RARE_CALLERS: &str = "\
+const ADVICE: &str = "\
 Nodes know only who has called since their start. Think of jobs that run rarely, such as the nightly
-backup: each job needs TLS, a credential and an access rule.";
+backup: each job needs TLS, a credential and an access rule.
+
+In a closed cluster, modules and pods of the nodes' namespace may call every method, even if today's
+access rules deny them. docs/operating/security.md#closed-by-default shows how to restrict them.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "A closed cluster requires TLS between its nodes, and admits only its own \
@@ -74,8 +77,8 @@ fn show(state: &CloseResponse, terminal: &mut Terminal) -> Result<(), Error> {
         (true, false) => {
             format!("The cluster is closed. These have lost access:{}", list(outsiders))
         }
-        (false, true) => format!("No recent caller would lose access.\n{RARE_CALLERS}"),
-        (false, false) => format!("These would lose access:{}\n{RARE_CALLERS}", list(outsiders)),
+        (false, true) => format!("No recent caller would lose access.\n{ADVICE}"),
+        (false, false) => format!("These would lose access:{}\n{ADVICE}", list(outsiders)),
     };
     let next = match (closed, obstacles.is_empty()) {
         (true, _) => String::new(),

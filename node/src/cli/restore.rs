@@ -59,17 +59,17 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
     let (member, name) = (config.node.member.clone(), &config.node.name);
     let (from, progress, waits, is_closed, restored) = on_a_deep_stack(|| {
         let mut draft = Draft::begin(&dir, engine()?)?;
-        if requires_peer_tls {
+        let from = origin.install(draft.machine(), terminal)?;
+        let is_closed = draft.machine().reader().policy().is_closed();
+        if requires_peer_tls || is_closed {
             draft.set_tls_modes(&raised_tls_modes())?;
         }
-        let from = origin.install(draft.machine(), terminal)?;
         if is_archive {
             terminal.note(
                 "If the nodes' files have changed since, their modules replace these at the start.",
             );
         }
         let waits = will_wait(&draft.machine().reader().view(), &config);
-        let is_closed = draft.machine().reader().policy().is_closed();
         let progress = draft.machine().progress().clone();
         Ok::<_, Error>((from, progress, waits, is_closed, draft.finish(member)?))
     })?;

@@ -145,7 +145,7 @@ async fn each_provider_that_cannot_be_trusted_has_its_reason_and_hinders_no_othe
         format!("[[issuer]]\nurl = {silent:?}\naudience = \"a\"\ndiscovery = true\n");
     for (at, provider) in bad.iter().map(|(provider, _)| provider).chain([&good]).enumerate() {
         let ca = if at == 1 { "ca = \"ca/ca.crt\"" } else { "" };
-        security += &provider.for_all(&format!("discovery = true\n{ca}"));
+        security += &provider.for_all(&format!("name = 'p{at}'\ndiscovery = true\n{ca}"));
     }
     start(&mut cluster, one(&security)).await;
     let node = &cluster.nodes[0];
@@ -168,8 +168,8 @@ async fn rules_and_modules_see_the_claims_that_the_receiving_node_has_verified()
         |who: &str| format!("[[allow]]\nissuer = {:?}\n{who}\ncall = [\"*\"]\n", provider.url);
     let rules = rule("subjects = [\"shop:*\"]") + &rule("claim = \"r.g\"\nvalues = [\"it\"]");
     let rules = rules + "[[allow]]\nwho = [\"*\"]\noperate = [\"members\"]\n";
-    let issuers =
-        provider.issuer("discovery = true\nclaims = [\"n\"]") + &other.issuer("discovery = true");
+    let issuers = provider.issuer("discovery = true\nclaims = [\"n\"]")
+        + &other.issuer("name = 'other'\ndiscovery = true");
     // Only the first node knows the issuers.
     cluster.give_all(Setup { security: &rules, ..setup });
     cluster.give(&cluster.nodes[0], Setup { security: &(issuers + &rules), ..setup });
@@ -191,8 +191,8 @@ async fn rules_and_modules_see_the_claims_that_the_receiving_node_has_verified()
     for (provider, claims, why) in [
         (&provider, json!({"r": {"g": ["hr"]}}), "jwt:ann may not call"),
         (&provider, json!({"sub": "shop:cart", "n": "7".repeat(9000)}), "the limit is 8192"),
-        (&other, claims, "jwt:shop:cart may not call"),
-        (&other, member, "jwt:ann may not call"),
+        (&other, claims, "jwt://other/shop:cart may not call"),
+        (&other, member, "jwt://other/ann may not call"),
     ] {
         let refused = told(provider, claims).await.unwrap_err();
         assert!(refused.contains(why), "{refused}");

@@ -165,6 +165,7 @@ async fn idle_connections_of_a_proxy_outlast_one_that_sends_no_request() {
 #[tokio::test]
 async fn rates_and_the_audit_have_a_client_s_address_only_if_its_proxy_is_trusted() {
     let token = format!("[[token]]\nname = 'ci'\nhash = '{}'\n", "5f".repeat(32));
+    let token = token + "[[allow]]\nwho = ['*']\ncall = ['*']\n";
     let cluster = Cluster::start(Setup { security: &token, ..setup() }).await;
     let node = &cluster.nodes[0];
     let Some(proxy) = Traefik::start(&cluster, "h2c").await else { return };

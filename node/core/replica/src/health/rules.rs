@@ -10,7 +10,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use balsa_protocol::admin::DesiredState;
 use balsa_protocol::command::{People, Policy, Rule};
 
 use crate::base::{Applied, Base, Files, Lifecycle};
@@ -67,7 +66,7 @@ impl Rules {
         let files: Vec<_> =
             states.values().map(|it| it.policy.clone().unwrap_or_default()).collect();
         let mut next = next_policy(in_force, &files, voters)?;
-        next.closed |= self.begins_closed(states.values());
+        next.closed |= self.must_close() && self.applied.apply_version() >= CLOSED_APPLY_VERSION;
         if next.rules == in_force.rules {
             return Some((next, Vec::new()));
         }
@@ -95,12 +94,12 @@ impl Rules {
         Some((next, awaited.into_iter().map(String::from).collect()))
     }
 
-    /// Whether the cluster has not begun to serve, and must be closed when it does. One voter's
-    /// files are enough, so that a voter that answers late cannot leave the cluster open.
-    fn begins_closed<'a>(&self, mut states: impl Iterator<Item = &'a DesiredState>) -> bool {
+    /// Whether the cluster is new, and must be closed before it gets a module. One voter's files
+    /// are enough, so that a voter that answers late cannot leave the cluster open.
+    pub(crate) fn must_close(&self) -> bool {
         !self.applied.has_module()
-            && states.any(|state| state.begins_closed)
-            && self.applied.apply_version() >= CLOSED_APPLY_VERSION
+            && !self.applied.reader().policy().is_closed()
+            && self.agreement.desired_states().0.values().any(|state| state.begins_closed)
     }
 
     /// A warning for each module for which new grants wait.
@@ -151,6 +150,13 @@ impl Rules {
 
     /// A warning if the rules in force allow less than this node's file seems to say.
     pub(crate) fn rules_warning(&self) -> Option<String> {
+        if self.must_close() && self.applied.apply_version() < CLOSED_APPLY_VERSION {
+            let needs = "this release, without BALSA_HOLD_APPLY_VERSION";
+            return Some(format!(
+                "a new cluster serves once it is closed; each node needs {needs}"
+            ));
+        }
+
         let (in_force, files) = (self.applied.reader().policy(), self.files.get());
         let rules = files.desired.policy.as_ref().map_or(&[][..], |policy| &policy.rules);
         let admits_nobody = in_force.pb().rules == [Rule::default()] && !in_force.is_closed();

@@ -146,7 +146,7 @@ pub struct Node {
 impl Node {
     /// Whether only this machine reaches the client port. A port on loopback with another
     /// advertised address is behind a proxy.
-    fn has_local_clients(&self) -> bool {
+    pub(crate) fn has_local_clients(&self) -> bool {
         is_local(self.client_addr, &self.member.client_addr)
     }
 

@@ -3,7 +3,7 @@
 //! Tokens and rules are replicated. Each key of a rule only adds callers or rights, so a rule that
 //! loses a line allows less, or is not valid.
 
-use balsa_engine::policy::Policy;
+use balsa_engine::policy::{MODULE_PREFIX, Policy};
 use balsa_protocol::command as pb;
 use balsa_protocol::ids::unhex;
 use bytes::Bytes;
@@ -138,6 +138,11 @@ pub(super) fn policy(
 /// These tokens, with a rule that allows nothing.
 pub(super) fn for_nobody(policy: &Policy) -> Policy {
     pb::Policy { rules: vec![pb::Rule::default()], ..policy.pb().clone() }.into()
+}
+
+/// The first module that a rule names as a caller.
+pub(super) fn named_module(policy: &Policy) -> Option<&String> {
+    policy.pb().rules.iter().flat_map(|rule| &rule.who).find(|who| who.starts_with(MODULE_PREFIX))
 }
 
 /// A message about the file, without the tokens that were pasted into it: anyone can see the

@@ -7,6 +7,7 @@ use std::{fmt, io};
 use balsa_consensus::config::HOLD;
 use balsa_engine::command::{APPLY_VERSION, OLDEST_APPLY_VERSION};
 use balsa_engine::wasm::binary;
+use balsa_protocol::command::Rule;
 use balsa_protocol::limits::{SMALL_CHECKPOINT_BYTES, STATE_CACHE_BYTES};
 use balsa_protocol::text;
 use serde::Deserialize;
@@ -14,10 +15,10 @@ use toml::de::{DeTable, DeValue, Deserializer};
 use toml::{Spanned, Table, Value};
 
 use super::nodes::File;
-use super::policy::for_nobody;
+use super::policy::{for_nobody, named_module};
 use super::secrets::without_secrets;
 use super::value::MIB;
-use super::{Config, beside, target};
+use super::{Config, Issuer, beside, target};
 
 /// Every key with its default; `docs/reference/configuration.md` is generated from it.
 pub(crate) const DEFAULTS: &str = include_str!("defaults.toml");
@@ -337,7 +338,24 @@ impl Config {
         if wants_rules && !config.policy.is_restricted() {
             config.policy = for_nobody(&config.policy);
         }
+        config.keep_restrictions_of(self);
         Some(config)
+    }
+
+    /// A closed cluster returns to its defaults without its own issuer for Kubernetes, and without
+    /// a rule that names a module. So a mistake keeps such entries, in a form that allows nothing.
+    fn keep_restrictions_of(&mut self, before: &Self) {
+        for issuer in &before.issuers {
+            if self.issuers.iter().all(|it| it.url != issuer.url) {
+                let (audience, client_ids) = Default::default();
+                self.issuers.push(Issuer { audience, client_ids, ..issuer.clone() });
+            }
+        }
+        if let (Some(module), None) = (named_module(&before.policy), named_module(&self.policy)) {
+            let mut policy = self.policy.pb().clone();
+            policy.rules.push(Rule { who: vec![module.into()], ..Rule::default() });
+            self.policy = policy.into();
+        }
     }
 }
 

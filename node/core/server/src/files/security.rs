@@ -68,12 +68,12 @@ impl Security {
             accepted.screen(config);
         }
         let (ports, _) = Ports::open(config, is_new)?;
-        let pod = config.begins_closed().then(|| Namespace::of_pod(Duration::ZERO).ok());
+        let pod = Namespace::of_pod(Duration::ZERO).ok();
         let security = Self {
             clients: ports.clients.clone(),
             peers: ports.peers.clone(),
             ports: Arc::new(ports.into()),
-            accounts: pod.flatten().and_then(|namespace| namespace.issuer()),
+            accounts: pod.filter(|_| !config.node.has_local_clients()).and_then(|it| it.issuer()),
             accepted: Arc::new(Some(Accepted::of(config)).into()),
             ..Self::default()
         };

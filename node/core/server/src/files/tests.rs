@@ -466,3 +466,18 @@ fn an_edit_that_introduces_half_a_protection_is_rejected_and_an_old_one_stays() 
         assert_eq!(used, (tokens, issuers), "{after}");
     }
 }
+
+#[test]
+fn a_typo_does_not_bring_back_the_defaults_of_a_closed_cluster() {
+    let issuer = "[[issuer]]\nurl = 'a'\naudience = 'b'\njwks = 'keys.json'\n";
+    let toml = format!("{issuer}[[allow]]\nwho = ['module:shop']\ncall = ['*']\n");
+    let mut world = World::new(&[("balsa.toml", toml.as_bytes())]);
+    world.put("balsa.toml", toml.replace("audience", "audiense").replace("call", "cal"));
+    while world.watcher.poll() | world.watcher.poll() {}
+
+    let Config { issuers, policy, .. } = &world.watcher.config;
+    assert!(issuers[0].url == "a" && issuers[0].audience.is_empty(), "{issuers:?}");
+    let closed = Policy { closed: true, ..policy.pb().clone() };
+    let closed = balsa_engine::policy::Policy::from(closed);
+    assert!(!closed.may_call("module:shop", "/a.B/Put", balsa_engine::wasm::MethodKind::Command));
+}

@@ -64,8 +64,9 @@ pub(crate) struct Link {
     pub(super) is_http1: AtomicBool,
     /// Whether it has had a request that says that it was forwarded.
     pub(super) is_shared: AtomicBool,
-    /// Whether it is known if its client would lose access in a closed cluster.
-    pub(crate) is_surveyed: AtomicBool,
+    /// For its calls without a token, and for those with one: whether it is known if a closed
+    /// cluster would deny them.
+    pub(crate) is_surveyed: [AtomicBool; 2],
     /// Whether it has reached its age.
     pub(super) is_old: AtomicBool,
     /// Cancelled when the connection takes no new calls. Streams of requests end then.
@@ -95,7 +96,7 @@ impl Link {
             connection: OnceLock::new(),
             is_http1: AtomicBool::new(false),
             is_shared: AtomicBool::new(false),
-            is_surveyed: AtomicBool::new(false),
+            is_surveyed: Default::default(),
             is_old: AtomicBool::new(false),
             closing: CancellationToken::new(),
             ending: CancellationToken::new(),

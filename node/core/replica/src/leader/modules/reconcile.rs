@@ -75,7 +75,7 @@ impl Modules {
         if let Err(error) = self.reconcile_settings().await {
             return tracing::debug!(%error, "the policy or the limits were not logged");
         }
-        let Some(desired) = desired else { return };
+        let Some(desired) = desired.filter(|_| !self.rules.must_close()) else { return };
         let view = self.applied.view();
         let decided = match view.decisions() {
             Ok(decided) => decided,

@@ -248,7 +248,10 @@ impl Access {
         let caller = {
             let token = bearer(headers).ok().flatten();
             match token.and_then(|it| self.sessions.operator(it, Instant::now())) {
-                Some(it) => self.check_again(&it, || Arc::clone(policy)).map(|()| it),
+                Some(it) => self
+                    .check_secrecy(usage, policy)
+                    .and_then(|()| self.check_again(&it, || Arc::clone(policy)))
+                    .map(|()| it),
                 None => self.identify(headers, usage, policy),
             }
         };

@@ -1,6 +1,7 @@
 //! Who uses an open cluster in a way that a closed one denies. `balsa close` shows them.
 //!
-//! Each connection is judged once, by its first call.
+//! A connection is judged by its first call with a token, and by its first one without: that of a
+//! proxy has both.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use std::sync::atomic::Ordering;
 use balsa_engine::policy::{INSIDER, Policy};
 use balsa_protocol::command as pb;
 use http::HeaderMap;
+use http::header::AUTHORIZATION;
 use parking_lot::Mutex;
 
 use super::access::Access;
@@ -43,7 +45,7 @@ impl Outsiders {
 impl Access {
     /// Notes a client of modules that would lose access.
     pub(crate) fn survey_client(&self, headers: &HeaderMap, usage: &Usage, policy: &Policy) {
-        let is_surveyed = &usage.link.is_surveyed;
+        let is_surveyed = &usage.link.is_surveyed[usize::from(headers.contains_key(AUTHORIZATION))];
         if policy.is_closed() || is_surveyed.load(Ordering::Relaxed) {
             return;
         }
