@@ -208,7 +208,10 @@ refuses_plaintext() {
 }
 # From a container in the nodes' network, while a module has settings.
 compose_refuses_strangers() {
-    echo "$SETTINGS" >>"$compose_in/balsa.toml"
+    # The built-in module serves only while the file lists no module.
+    cp k8s/base/kvstore.wasm "$compose_in/"
+    printf '[[module]]\nname = "kvstore-wasm"\npath = "kvstore.wasm"\n%s\n' "$SETTINGS" \
+        >>"$compose_in/balsa.toml"
     eventually "an operator sees the settings" \
         has_settings docker compose --file "$compose_in/compose.yaml" exec -T balsa-0
     docker run --rm --interactive --network balsa_default --tmpfs /tmp:mode=1777,uid=65532 \

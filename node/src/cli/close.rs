@@ -77,7 +77,7 @@ fn show(state: &CloseResponse, terminal: &mut Terminal) -> Result<(), Error> {
         (true, false) => {
             format!("The cluster is closed. These have lost access:{}", list(outsiders))
         }
-        (false, true) => format!("No recent caller would lose access.\n{ADVICE}"),
+        (false, true) => format!("No caller is known that would lose access.\n{ADVICE}"),
         (false, false) => format!("These would lose access:{}\n{ADVICE}", list(outsiders)),
     };
     let next = match (closed, obstacles.is_empty()) {

@@ -17,6 +17,10 @@ use crate::common::new_cluster::{PAUSED, refuse_beside_others, will_wait};
 use crate::common::origin::Origin;
 use crate::common::{Error, Exit, Terminal, keep_private, local, node, place};
 
+const CLOSED: &str = "\
+The old cluster was closed, and so is this one. To call its modules in a drill, add an [[allow]] with
+who = [\"*\"] and call = [\"*\"] to balsa.toml.";
+
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The path or URL of a backup or an archive, or - for standard input
@@ -62,7 +66,7 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
         let from = origin.install(draft.machine(), terminal)?;
         let is_closed = draft.machine().reader().policy().is_closed();
         if requires_peer_tls || is_closed {
-            draft.set_tls_modes(&raised_tls_modes())?;
+            draft.set_tls_modes(&raised_tls_modes(is_closed))?;
         }
         if is_archive {
             terminal.note(
@@ -91,6 +95,10 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
     if requires_peer_tls && let Some(note) = note_on_tls(&config, is_closed) {
         terminal.flush()?;
         terminal.note(&note);
+    }
+    if is_closed && !config.begins_closed() {
+        terminal.flush()?;
+        terminal.note(CLOSED);
     }
     if waits {
         terminal.flush()?;

@@ -459,7 +459,7 @@ fn the_first_certificate_to_expire_counts() {
         assert!((in_hours(renew.start)..in_hours(renew.end)).contains(&found.renew_ms));
         assert!((in_hours(expires.start)..in_hours(expires.end)).contains(&found.expires_ms));
     };
-    check(291 * 24..293 * 24, 364 * 24..366 * 24);
+    check(36_409 * 24..36_411 * 24, 36_499 * 24..36_501 * 24);
     authority.issue(dir.path(), "tls", &node(|_| {})).unwrap();
     check(18..20, 23..25);
 }

@@ -17,7 +17,7 @@ const GROUPS: &[Group] = &[
         "Cluster commands",
         &["serve", "config", "status", "health", "member", "effects", "check", "bench"],
     ),
-    ("Security commands", &["cert", "token", "user", "audit"]),
+    ("Security commands", &["close", "cert", "token", "user", "audit"]),
     ("Backup and data commands", &["backup", "restore", "export", "import"]),
     ("Emergency commands", &["recover", "skip-entry"]),
     ("Shell commands", &["completions", "man-pages"]),

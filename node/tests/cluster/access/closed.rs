@@ -31,6 +31,7 @@ async fn call(cluster: &Cluster, node: &Node, words: &[&str], credentials: &[&st
 async fn refuses_strangers(cluster: &Cluster) {
     for node in cluster.running() {
         refuses_plaintext(&node.peer_address(), IDENTIFY).await;
+        assert!(call(cluster, node, &["status"], &[]).await.ends(0).contains("cluster is closed"));
         for credentials in [&[][..], &["--ca", "tls/ca.crt"]] {
             for words in [&["put", "a", "stolen"][..], &["list"], &["backup", "stolen.backup"]] {
                 let ran = call(cluster, node, words, credentials).await;
@@ -81,10 +82,7 @@ async fn a_new_cluster_waits_for_certificates_and_stays_closed_through_losses_an
     restored.start_all();
     restored.ready().await;
     refuses_strangers(&restored).await;
-    assert_eq!(
-        call(&restored, &restored.nodes[0], &["get", "a"], &AS_NODE).await.ends(0),
-        "kept\n"
-    );
+    assert_eq!(call(&restored, &restored.nodes[0], &["get", "a"], &AS_NODE).await.ends(0), "kept");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -130,7 +128,7 @@ async fn an_open_cluster_takes_new_nodes_and_stays_open_until_it_is_closed() {
     until("the cluster is closed", async || (close(&["--yes"]).await.code == 0).then_some(()))
         .await;
     refuses_strangers(&cluster).await;
-    assert_eq!(call(&cluster, &cluster.nodes[0], &["get", "a"], &AS_NODE).await.ends(0), "kept\n");
+    assert_eq!(call(&cluster, &cluster.nodes[0], &["get", "a"], &AS_NODE).await.ends(0), "kept");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -184,7 +184,7 @@ async fn without_room_for_a_rehearsal_the_odd_row_is_corrected_later() {
     fs::write(cluster.dir().join("v3.wasm"), in_cents).unwrap();
     fs::write(cluster.dir().join("members.csv"), csv(1..=FOUNDERS, 20_000)).unwrap();
     says(cluster, "import club members.csv --no-counter", 0, "changed").await;
-    says(cluster, "module push v3.wasm", 0, "no room for a copy").await;
+    says(cluster, "module push v3.wasm", 0, "disk has too little room").await;
     warns(cluster, r#"at row "290" of `members`"#).await;
     warns(cluster, &format!("done_rows: Some(289), total_rows: Some({FOUNDERS})")).await;
     says(cluster, "status", 0, &format!("`members`; 289 of {FOUNDERS} rows\n")).await;

@@ -16,7 +16,8 @@ use balsa_host::entries;
 use balsa_protocol::admin::Task;
 use balsa_protocol::command as pb;
 use balsa_protocol::command::command::Kind;
-use balsa_review::replay::is_about_versions;
+use balsa_sdk::Item;
+use balsa_sdk::abi::RECORD;
 use bytes::Bytes;
 
 /// Changed rows that are shown.
@@ -143,12 +144,13 @@ pub fn changed_rows(
     name: &str,
 ) -> Result<(usize, ChangedRows), HostFault> {
     let (prefix, mut count, mut first) = (keys::state_prefix(name), 0, ChangedRows::new());
+    // Each activation of a module with a declaration changes it.
+    let record = Item::<()>::new(RECORD).stored_key();
     // First those that were there before, then those that were not.
     for (view, other, is_new) in [(before, after, false), (after, before, true)] {
         let mut read = Ok(());
         view.state().each(&prefix, keys::after_prefix(&prefix).as_deref(), |key, value| {
-            // Each activation of a module with a declaration changes these.
-            if is_about_versions(key) {
+            if key[prefix.len()..] == record {
                 return ControlFlow::Continue(());
             }
             let values = match other.state().get(key) {

@@ -9,7 +9,7 @@ use balsa_tls::Mode;
 
 use super::modules::Modules;
 use crate::base::{Applied, Base, Files, Volume};
-use crate::health::{CLOSED_APPLY_VERSION, Health, PeerStatus};
+use crate::health::{Health, PeerStatus};
 use crate::service::Result;
 
 pub(super) struct Closing {
@@ -66,15 +66,12 @@ impl Closing {
             }
         }
 
-        if self.applied.apply_version() < CLOSED_APPLY_VERSION {
-            obstacles.push("the upgrade is not finished (docs/operating/upgrades.md)".into());
-        }
         let lacks_tls = !without_tls.is_empty();
         if lacks_tls {
             without_tls.sort();
             obstacles.push(format!(
-                "a port of {} has no TLS: each node needs certificates in tls.dir, and neither \
-                 tls.clients nor tls.peers may be \"off\"",
+                "a port of {} has no TLS: each node needs certificates in tls.dir, as from `balsa \
+                 cert create`, and neither tls.clients nor tls.peers may be \"off\"",
                 without_tls.join(", ")
             ));
         }

@@ -214,7 +214,8 @@ fn an_error_has_the_line_and_the_remedy() {
         valid; use what browsers send, such as \"https://app.example.com\"
     balsa.toml:3: hash = \"5f\": must be the 64 hex digits that `balsa token new NAME` prints
     balsa.toml:2: who = [\"alice\"]: \"alice\" is not valid; use \"cert:NAME\", \"token:NAME\", \
-        \"jwt:SUBJECT\", \"module:NAME\", \"user:NAME\", a certificate's URI, or \"*\"
+        \"jwt:SUBJECT\", \"module:NAME\", \"user:NAME\", \"serviceaccount:NAME\", a \
+        certificate's URI, or \"*\"
     balsa.toml:3: call = [\"Put\"]: \"Put\" is not valid; use \"package.Service/Method\", \
         \"package.Service/*\", \"queries\", or \"*\"
     balsa.toml:3: operate = [\"all\"]: \"all\" is not valid; use \"backup\", \"modules\", \
@@ -471,7 +472,7 @@ fn the_examples_of_the_documents_and_the_shipped_files_are_accepted() {
             Some((name.to_owned(), pair[1].strip_prefix("value: ")?.trim_matches('"').to_owned()))
         }));
     }
-    assert_eq!(env.len(), 5, "{env:?}");
+    assert_eq!(env.len(), 7, "{env:?}");
     let expected = "balsa-2.balsa-headless.somewhere.svc.cluster.local.:6001";
     assert_eq!(peer("k8s/base/balsa.toml", env), expected);
 }

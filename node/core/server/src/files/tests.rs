@@ -237,7 +237,8 @@ fn suites_of_tls_1_2_are_reloaded_for_the_client_port_alone() {
 #[test]
 fn the_client_port_can_have_its_own_certificate_and_ca() {
     const NODE: &str = "spiffe://balsa/node";
-    const OWN: &str = "[tls]\nclients = \"required\"\nclients_cert = \"pki/tls.crt\"\n\
+    const OWN: &str = "[[allow]]\nwho = ['*']\ncall = ['*']\n\
+                       [tls]\nclients = \"required\"\nclients_cert = \"pki/tls.crt\"\n\
                        clients_key = \"pki/tls.key\"\nclients_ca = \"pki/ca.crt\"\n";
     let half = Source::default().parse("[tls]\nclients_ca = \"ca.crt\"").map(drop).unwrap_err();
     assert!(half.to_string().contains("set all of tls.clients_cert"), "{half}");
@@ -394,7 +395,9 @@ fn masked_problems_name_file_line_and_key_and_no_value() {
     ];
     for secret in ["Zq8vHUSH", "Zq8v/HUSH+Lp4Rt7KwY1mBc5==", "a \"HUSH\" \\ phrase ü"] {
         for (lines, expected) in cases {
-            let mut world = World::new(&[("balsa.toml", b""), ("token", b"\"HUSH\"")]);
+            // With a rule before the edit, an issuer without one is not rejected.
+            let rule = b"[[allow]]\nwho = ['*']\ncall = ['*']";
+            let mut world = World::new(&[("balsa.toml", rule), ("token", b"\"HUSH\"")]);
             world.put("balsa.toml", lines.replace("SECRET", secret));
             world.watcher.poll();
             world.watcher.poll();

@@ -264,6 +264,8 @@ impl Node {
 fn toml() -> String {
     // There is no load balancer.
     let toml = TOML.replace("[node]\n", "[node]\ndrain_wait_ms = 200\n");
+    // No service creates certificates here, as in compose.yaml.
+    let toml = toml.replace("\"optional\"", "\"off\"");
     let module = |name| format!("[[module]]\nname = {name:?}\npath = \"{name}.wasm\"\n");
     format!("{toml}\n{}{}", module("kvstore-wasm"), module("hostile"))
 }

@@ -46,6 +46,8 @@ const METHODS_SENT: usize = 256;
 /// A node that has not answered for this long is shown as unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
 
+const CLOSED: &str = "the cluster is closed to strangers (docs/operating/security.md)";
+
 /// Gathers what the other parts know, for operators and peers.
 pub(crate) struct Report {
     cluster: Arc<Cluster>,
@@ -178,8 +180,12 @@ impl Report {
         let last = leader.map(|node| node.last_index).max().unwrap_or(nodes[0].last_index);
         for node in &mut nodes {
             node.lag = last.saturating_sub(node.applied_index);
-            // Any client may ask for the status, and the rules name all callers.
-            node.desired.iter_mut().for_each(|desired| desired.policy = None);
+            if let Some(desired) = &mut node.desired {
+                // Any client may ask for the status, and the rules name all callers.
+                desired.policy = None;
+                // It says nothing about a cluster that exists.
+                desired.begins_closed = false;
+            }
             for spec in node.desired.iter_mut().flat_map(|desired| &mut desired.modules) {
                 spec.hash = self.code_hash(spec);
             }
@@ -196,7 +202,8 @@ impl Report {
         if audience != Audience::Operators {
             audience::withhold_settings(&mut nodes, view.registry(), audience);
         }
-        let notes = self.new_cluster(&nodes).into_iter().chain(names);
+        let closed = view.policy().is_closed().then(|| CLOSED.to_owned());
+        let notes = self.new_cluster(&nodes).into_iter().chain(closed).chain(names);
         admin::StatusResponse {
             cluster_id: self.cluster.peers().cluster().map(|id| id.to_string()).unwrap_or_default(),
             answered_by: self.cluster.own_name().to_owned(),

@@ -277,8 +277,8 @@ mod tests {
         authority.issue_node(dir.path(), "test", &[]).unwrap();
         let own = Certificates::load(dir.path(), "test").unwrap();
         for (hours, warning) in [
-            (74 * 24, None),
-            (72 * 24 + 1, Some("expires in 72 days")),
+            (91 * 24, None),
+            (89 * 24 + 1, Some("expires in 89 days")),
             (47, Some("expires in 47 hours")),
             (0, Some("has expired")),
         ] {

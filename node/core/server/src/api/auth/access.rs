@@ -88,7 +88,7 @@ impl Access {
             return Ok(());
         }
         let message = "this cluster accepts tokens and passwords only with TLS: use \
-                       https://HOST:PORT and its ca.crt (docs/operating/security.md#pods)";
+                       https://HOST:PORT and its ca.crt (docs/operating/security.md#closed-by-default)";
         Err(failure(Reason::TlsRequired, message))
     }
 
@@ -111,7 +111,7 @@ impl Access {
         let method = method.path.trim_start_matches('/');
         let mut needed = format!("call = [{method:?}]");
         if policy.is_closed() && credential.name.is_empty() {
-            needed += ", or a credential (docs/operating/security.md#closed-by-default)";
+            needed += ", or a pod's token (docs/operating/security.md#closed-by-default)";
         }
         Err(not_allowed(&credential.name, method, &needed))
     }

@@ -23,6 +23,8 @@ use crate::transport::{Share, Usage};
 /// Load balancers ask this, so it is answered even when all places for calls of the node's own
 /// services are taken.
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
+/// Its request and its response are secrets.
+const BEGIN_SESSION: &str = "/balsa.admin.v1.Admin/ConsoleSession";
 
 pub(super) struct OwnServices {
     /// Those that change nothing.
@@ -51,6 +53,9 @@ impl OwnServices {
         let (path, table, backend) = (request.uri().path(), core.table(), &core.backend);
         let session = core.access.check_session(path, request.headers(), usage, &backend.policy());
         let operator = session.inspect_err(|it| log_refusal(path, usage.from, it))?;
+        if path == BEGIN_SESSION {
+            core.access.check_secrecy(usage, &backend.policy())?;
+        }
         if path == DEEP_CHECK {
             admin::admit(path, request.headers(), &core.access, usage, backend).await?;
         }

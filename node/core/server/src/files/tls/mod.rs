@@ -354,8 +354,9 @@ pub fn tls_to_peers(config: &Config) -> Result<Identity, Error> {
 }
 
 /// The text of `tls-modes` for a restored node whose old cluster required TLS between its nodes.
-pub fn raised_tls_modes() -> String {
-    let modes = Modes { is_raised: true, ..Modes::default() };
+pub fn raised_tls_modes(is_closed: bool) -> String {
+    let standing = if is_closed { Standing::Closed } else { Standing::Open };
+    let modes = Modes { is_raised: true, standing, ..Modes::default() };
     serde_json::to_string(&modes).expect("these modes have no path")
 }
 

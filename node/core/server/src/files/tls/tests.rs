@@ -29,7 +29,7 @@ impl Node {
     /// From a backup of a cluster that required TLS.
     fn restored(peer_addr: &'static str) -> Self {
         let node = Self::new(peer_addr);
-        fs::write(node.path(FILE), raised_tls_modes()).unwrap();
+        fs::write(node.path(FILE), raised_tls_modes(false)).unwrap();
         node
     }
 
