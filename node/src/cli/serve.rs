@@ -1,8 +1,8 @@
 //! `balsa serve`: runs a node until SIGTERM or SIGINT.
 //!
 //! The configuration is checked before anything is opened or written. Modules' files are checked
-//! only if the node may have to bootstrap a cluster with them; a member runs what its log says, and
-//! reports problems with its files in `balsa status`.
+//! only if the node is empty and finds no cluster; a member runs what its log says, and reports
+//! problems with its files in `balsa status`.
 
 use std::fmt::Debug;
 use std::io;
@@ -35,7 +35,7 @@ pub(super) async fn run(args: &node::Args) -> Result<Exit, Error> {
     local::die_with_parent();
     keep_private();
     reload_on_hangups();
-    let config = node::load_to_run(&args.source(), |config| vec![config.node.data_dir.clone()])?;
+    let config = args.configuration()?;
     let writer = diagnostics::start(io::stderr(), |dropped| tracing::error!("{dropped}"))?;
     let level = start_log(&config.log);
     for warning in config.warnings() {
@@ -69,7 +69,7 @@ pub(super) async fn run(args: &node::Args) -> Result<Exit, Error> {
             tracing::error!("{error}");
             match error {
                 run::Error::Node(start::Error::Retired(_)) => start::EXIT_RETIRED.into(),
-                run::Error::Unguarded(_) | run::Error::Certificates(_) => config::EXIT_CODE.into(),
+                run::Error::Unfit(_) | run::Error::Certificates(_) => config::EXIT_CODE.into(),
                 _ => 1,
             }
         }

@@ -21,6 +21,9 @@ pub(crate) const LOCK: &str = "lock";
 pub const RESTORING: &str = "restore.tmp";
 /// The file with the TLS modes in force, in a data directory.
 pub const TLS_MODES: &str = "tls-modes";
+/// Begins the text of [`MemberState::Removed`] if the leader has removed the node. Other texts are
+/// those of copies.
+pub const REMOVED: &str = "was removed from its cluster";
 /// The version of all formats in the data directory.
 const VERSION: u32 = 3;
 /// The version without checksums in `node.meta` and the state, which is converted in place.
@@ -155,6 +158,12 @@ pub fn has_cluster(dir: &Path) -> bool {
 pub(crate) fn ids(dir: &Path) -> Option<(ClusterId, NodeId)> {
     let meta = Meta::parse(dir, &fs::read(dir.join(FILE)).ok()?).ok()?;
     meta.member_state.retired().is_none().then_some((meta.cluster_id?, meta.node_id))
+}
+
+/// The ids that the node in `dir` had, if its leader has removed it.
+pub(crate) fn ids_before_removal(dir: &Path) -> Option<(ClusterId, NodeId)> {
+    let meta = Meta::parse(dir, &fs::read(dir.join(FILE)).ok()?).ok()?;
+    meta.member_state.retired()?.starts_with(REMOVED).then_some((meta.cluster_id?, meta.node_id))
 }
 
 impl Meta {

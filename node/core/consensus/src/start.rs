@@ -49,7 +49,7 @@ pub enum Error {
     Fault(String),
 }
 
-/// The exit code of a node that was removed from its cluster. Restarting it does not help.
+/// The exit code of a node that was removed from its cluster, or whose directory is a copy.
 pub const EXIT_RETIRED: u8 = 6;
 
 /// Locks the data directory, and opens its identity and its log.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use balsa_consensus::cluster::{Cluster, Leader};
 use balsa_consensus::fatal::Fatal;
-use balsa_consensus::meta::MemberState;
+use balsa_consensus::meta::{MemberState, REMOVED};
 use balsa_consensus::raft::bootstrap::{Found, NotYet, meet};
 use balsa_consensus::start::blocking;
 use balsa_engine::marks::Mark;
@@ -220,9 +220,9 @@ impl Join {
             }
             if !removed.is_empty() {
                 return self.retire(format!(
-                    "was removed from its cluster ({removed}), which does not accept its id {own} \
-                     any more. Its data is kept. To start a new node with this name, empty its \
-                     data directory"
+                    "{REMOVED} ({removed}), which does not accept its id {own} any more. Its data is \
+                     kept. At a start at which `replicas` includes this node and its cluster \
+                     answers, it sets that data aside and joins as a new member"
                 ));
             }
         }

@@ -39,7 +39,7 @@ mod write;
 
 pub use self::leader::queues as effect_queues;
 pub use crate::admin::OpenStore;
-pub use crate::health::{CLOSED_APPLY_VERSION, MembersTls};
+pub use crate::health::{CLOSED_APPLY_VERSION, MembersTls, Turn};
 pub use crate::peer_service::PeerService;
 
 use std::sync::Arc;
@@ -49,6 +49,7 @@ use balsa_consensus::config::Config;
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::raft::peers::Peers;
 use balsa_consensus::start::Error;
+use balsa_protocol::peer::Departure;
 use balsa_telemetry::metrics::{Meters, Metrics};
 use balsa_telemetry::traces::Traces;
 use futures::FutureExt;
@@ -207,6 +208,17 @@ impl Replica {
     /// Waits until a new process must go on with a restored data directory; returns why.
     pub async fn starts_over(&self) -> String {
         self.0.base.lifecycle.starts_over().await
+    }
+
+    /// Returns once this node can stop without taking the majority away. It serves meanwhile.
+    /// `replicas` tells how many nodes are to go on, if any are known to.
+    pub async fn wait_for_turn(&self, replicas: impl Fn() -> Option<u32>) -> Turn {
+        self.0.health.departure.wait_for_turn(replicas).await
+    }
+
+    /// Whether [`Self::wait_for_turn`] was called.
+    pub fn is_told_to_stop(&self) -> bool {
+        self.0.health.departure.intent() != Departure::Stays
     }
 
     /// Makes the node unready, and transfers leadership. Returns whether clients may have been sent

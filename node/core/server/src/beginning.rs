@@ -33,15 +33,13 @@ pub(crate) enum Attempt {
 pub(crate) async fn attempt(config: &mut Config) -> Result<Attempt, Error> {
     let is_empty = !meta::has_cluster(&config.node.data_dir);
     if let Some(why) = config.no_tls_mode().filter(|_| is_empty) {
-        return Err(Error::Unguarded(why));
+        return Err(Error::Unfit(why));
     }
-    // Only the first node begins a cluster.
     if is_empty
-        && config.node.ordinal == 0
         && let Some(why) = objection_to_new_cluster(config)
         && !has_members(config, tls_to_peers(config).unwrap_or_default()).await
     {
-        return Err(Error::Unguarded(why));
+        return Err(Error::Unfit(why));
     }
 
     let is_new = is_empty && config.begins_closed();
@@ -82,7 +80,16 @@ pub(crate) async fn finish(
     }
 }
 
+/// Such an objection does not concern a node that joins: the cluster has its modules and its rules.
 fn objection_to_new_cluster(config: &Config) -> Option<String> {
+    if let Err(error) = config.check_modules() {
+        return Some(error.to_string());
+    }
+    // Only the first node begins a cluster.
+    if config.node.ordinal != 0 {
+        return None;
+    }
+
     let is_held = config.held_apply_version.is_some_and(|held| held < CLOSED_APPLY_VERSION);
     let held = (is_held && config.begins_closed())
         .then(|| format!("a new cluster cannot be closed while {HOLD} is set; remove {HOLD}"));

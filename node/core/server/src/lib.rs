@@ -19,4 +19,5 @@ mod origin;
 pub mod password;
 pub mod run;
 pub mod socket;
+mod stopping;
 pub mod transport;

@@ -8,7 +8,7 @@ use balsa_archive::follow::{Options, last_archived};
 use balsa_archive::seal::Seal;
 use balsa_consensus::config as consensus;
 use balsa_consensus::meta;
-use balsa_consensus::origin::{Evidence, Origin};
+use balsa_consensus::origin::{Evidence, Origin, set_aside_if_wanted};
 use balsa_consensus::start::{Error, blocking};
 use balsa_protocol::ids::ClusterId;
 use tokio::runtime::Builder;
@@ -27,6 +27,7 @@ pub(crate) async fn examine(
     config: &Config,
     node: consensus::Config,
 ) -> Result<consensus::Config, Error> {
+    set_aside_if_wanted(&node).await?;
     let (read_claim, birth_time, examined) = (config.read_claim, config.birth_time, node.clone());
     let examine = move || Origin::examine(&examined, Evidence { claim: read_claim(), birth_time });
     let origin = blocking(examine).await?;

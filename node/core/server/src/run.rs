@@ -1,5 +1,7 @@
 //! Runs a node: starts its servers, and stops them in order.
 
+pub use crate::stopping::Stop;
+
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
@@ -16,16 +18,17 @@ use balsa_tls::Identity;
 use futures::FutureExt;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{self, Access, AdminApi, ClientApi, DRAIN_TIMEOUT, Sessions};
 use crate::config::Config;
 use crate::http::{Probes, Stages};
+use crate::kubernetes::StatefulSet;
 use crate::listeners::Bound;
 use crate::socket::Socket;
 use crate::transport::{self, Listener, Port, Service, Threads};
-use crate::{beginning, files, http, origin};
+use crate::{beginning, files, http, origin, stopping};
 
 /// Why a node is not ready before it is open.
 const OPENING: &str = "it is opening its log and its state";
@@ -49,21 +52,12 @@ pub enum Error {
         /// What the system said.
         error: io::Error,
     },
-    /// The configuration would leave a new node or cluster open by accident.
+    /// The configuration is not fit for a new node or cluster.
     #[error("{0}")]
-    Unguarded(String),
+    Unfit(String),
     /// A port requires TLS, and there are no valid certificates.
     #[error("[tls] requires certificates: {0}")]
     Certificates(#[from] balsa_tls::Error),
-}
-
-/// A request to stop a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stop {
-    /// After `drain_wait`: load balancers still send clients.
-    Soon,
-    /// At once.
-    Now,
 }
 
 /// Runs a node until `stops` has a request, which a second one hurries. `on_level` is called with
@@ -90,6 +84,8 @@ pub async fn serve(
     let threads = Threads::start(config.node.client_threads, &fatal);
     let stages = Stages { opening, open: Arc::clone(&open), clients: threads.clone() };
     others.start(http_port, http::port(), stages);
+    // Already now, because a node that waits may be the only one that can help a rolling update.
+    let stateful_set = StatefulSet::follow(&config.node.name, &fatal);
     let security = tokio::select! {
         biased;
         security = beginning::finish(first, &mut config, &doing) => security?,
@@ -97,7 +93,8 @@ pub async fn serve(
     };
 
     doing.send_replace(OPENING.into());
-    let files = files::watch(config.clone(), security.clone(), &fatal, on_level);
+    let files =
+        files::watch(config.clone(), security.clone(), stateful_set.clone(), &fatal, on_level);
     let data_dir = &config.node.data_dir;
     let opened = async {
         let consensus = origin::examine(&config, config.consensus(security.peers.clone())).await?;
@@ -186,10 +183,9 @@ pub async fn serve(
     node.start_archiving(config.open_store);
 
     let ended = tokio::select! {
-        stop = stops.recv() => {
-            let waits = stop == Some(Stop::Soon);
+        waits = stopping::is_due(&node, stateful_set, stops) => {
             let wait = if waits { config.node.drain_wait } else { Duration::ZERO };
-            leave(&node, wait, stops).await;
+            stopping::leave(&node, wait, stops).await;
             clients.stop().await;
             node.drain(DRAIN_TIMEOUT).await;
             others.stop().await;
@@ -203,7 +199,10 @@ pub async fn serve(
                 if heal::damage(data_dir).is_none() {
                     node.save_state().await;
                 }
-                return Err(start::Error::Damaged(damage).into());
+                // A new process would not know that it is to stop.
+                let error =
+                    if node.is_told_to_stop() { start::Error::Fault } else { start::Error::Damaged };
+                return Err(error(damage).into());
             }
             tokio::join!(clients.stop(), others.stop());
             node.traces().stop().await;
@@ -216,28 +215,13 @@ pub async fn serve(
         }
         why = node.starts_over() => {
             tokio::join!(clients.stop(), others.stop());
-            node.close().await.and(Err(start::Error::StartsOver(why)))
+            let next = if node.is_told_to_stop() { Ok(()) } else { Err(why) };
+            node.close().await.and(next.map_err(start::Error::StartsOver))
         }
     };
     // Also after a fault: an operator may now move the directory off a full or failing disk.
     origin::note(&origin, Origin::note_stop).await;
     Ok(ended?)
-}
-
-/// The node is unready at once and transfers leadership. Clients are served for `wait`, in which
-/// load balancers notice.
-async fn leave(node: &Replica, wait: Duration, stops: &mut mpsc::Receiver<Stop>) {
-    tracing::info!("stopping: not ready any more, transferring leadership");
-    let noticed = Instant::now() + wait;
-    let hurry = stops.recv().shared();
-    // A node that has never been ready was sent no clients.
-    if node.leave(hurry.clone()).await && !wait.is_zero() {
-        tracing::info!(
-            "clients are served for another {wait:?} at most, until load balancers have noticed"
-        );
-        let _ = timeout_at(noticed, hurry).await;
-    }
-    tracing::info!("no new calls");
 }
 
 /// Servers that stop together.

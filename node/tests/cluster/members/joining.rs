@@ -12,7 +12,7 @@ use crate::fixtures::hostile::{ADD, number};
 use crate::fixtures::load::Load;
 use crate::fixtures::operator::{activated, decided, operator};
 use crate::fixtures::recorder::{Mode, Recorders};
-use crate::harness::{Cluster, ELSEWHERE, Setup, balsa, calm, until};
+use crate::harness::{Cluster, ELSEWHERE, Node, Setup, balsa, calm, until};
 use crate::modules::swaps::{file, files};
 
 const CLIENTS: usize = 6;
@@ -134,6 +134,19 @@ async fn members_are_added_and_removed_under_load_as_replicas_changes() {
         (before, cluster.term().await)
     })
     .await;
+
+    // Once they are wanted again, they join as new members. One earlier copy would fill the disk.
+    let earlier = cluster.nodes[4].data_dir.join("removed-0000000000000001");
+    fs::create_dir(&earlier).unwrap();
+    cluster.configure(Setup { replicas: 5, ..setup });
+    cluster.nodes[3..].iter_mut().for_each(Node::start);
+    let again = voters(&cluster, &FIVE).await;
+    for node in &cluster.nodes[3..] {
+        let old = id_of(&members, &node.name);
+        assert_ne!(id_of(&again, &node.name), old);
+        assert!(node.data_dir.join(format!("removed-{old:016x}/node.meta")).exists());
+    }
+    assert!(!earlier.exists());
 
     let tally = load.stop().await;
     tally.assert_kept(&cluster, VALUE_BYTES).await;

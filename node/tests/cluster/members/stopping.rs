@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
+use crate::fixtures::hostile::{ADD, number};
+use crate::fixtures::load::Load;
 use crate::harness::{Cluster, Setup, until};
 
 /// What docs/operating/operations.md says, with the usual time for load balancers.
@@ -53,6 +55,68 @@ async fn ends_at_once(cluster: &mut Cluster, at: usize) {
     assert!(node.terminate().await.success());
     assert!(told.elapsed() < END, "{} took {:?} to end", node.name, told.elapsed());
     assert!(!node.log().contains("until load balancers have noticed"));
+}
+
+/// A cluster whose nodes believe that they are pods, and cannot reach Kubernetes' API.
+async fn stateful_set() -> Cluster {
+    let mut cluster = Cluster::stopped(Setup { hostile: true, ..Setup::default() }).await;
+    for node in &mut cluster.nodes {
+        node.environment = vec![("BALSA_STATEFUL_SET", "balsa".into())];
+    }
+    cluster.start_all();
+    cluster.ready().await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pod_keeps_voting_until_the_majority_can_do_without_it() {
+    let mut cluster = stateful_set().await;
+    let load = Load::start(&cluster, 2, 100);
+    cluster.nodes[0].kill().await;
+    cluster.nodes[2].signal(Signal::TERM);
+    until("the status says for whom it waits", async || {
+        let warnings = cluster.nodes[1].status().await?.warnings;
+        let says = |it: &String| it.starts_with("balsa-2 is told") && it.contains("for balsa-0");
+        warnings.iter().any(says).then_some(())
+    })
+    .await;
+    cluster.nodes[2].signal(Signal::TERM);
+    load.goes_on(200).await;
+
+    cluster.nodes[0].start();
+    assert!(cluster.nodes[2].exited().await.success());
+    load.goes_on(50).await;
+
+    // An operator can insist.
+    let said = cluster.nodes[1].log().len();
+    cluster.nodes[1].signal(Signal::TERM);
+    cluster.nodes[1].says(said, "it waits for balsa-2").await;
+    cluster.nodes[1].signal(Signal::INT);
+    assert!(cluster.nodes[1].exited().await.success());
+    cluster.start_all();
+    load.goes_on(50).await;
+    load.stop().await.assert_kept(&cluster, 100).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_two_pods_one_stops_at_a_time_and_all_three_stop_together() {
+    let mut cluster = stateful_set().await;
+    let said = cluster.said();
+    cluster.nodes[1..].iter().for_each(|node| node.signal(Signal::TERM));
+    let first = cluster.one_says(&said, "stopping: not ready any more").await;
+    let second = 3 - first;
+    assert!(cluster.nodes[first].exited().await.success());
+    cluster.nodes[second].says(said[second], &format!("it waits for balsa-{first}")).await;
+    cluster.client().command(ADD, number(1)).await.unwrap();
+
+    cluster.nodes[first].start();
+    assert!(cluster.nodes[second].exited().await.success());
+    cluster.nodes[second].start();
+    cluster.ready().await;
+    cluster.nodes.iter().for_each(|node| node.signal(Signal::TERM));
+    for node in &mut cluster.nodes {
+        assert!(node.exited().await.success());
+    }
 }
 
 #[tokio::test]

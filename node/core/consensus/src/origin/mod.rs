@@ -13,10 +13,12 @@
 mod discard;
 mod evidence;
 mod record;
+mod removed;
 #[cfg(test)]
 mod tests;
 
 pub use self::evidence::{BirthTime, Claim, Evidence, birth_time};
+pub use self::removed::set_aside_if_wanted;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

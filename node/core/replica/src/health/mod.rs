@@ -2,6 +2,7 @@
 
 mod agreement;
 mod clock;
+mod departure;
 mod elections;
 mod fencing;
 mod fitness;
@@ -17,6 +18,8 @@ pub(crate) mod tasks;
 
 pub(crate) use self::agreement::Agreement;
 pub(crate) use self::clock::Clock;
+pub(crate) use self::departure::Departure;
+pub use self::departure::Turn;
 pub(crate) use self::elections::Elections;
 pub(crate) use self::fitness::Fitness;
 pub(crate) use self::leadership::Reason;
@@ -55,6 +58,7 @@ pub(crate) struct Health {
     pub(crate) shrunk: Arc<Shrunk>,
     pub(crate) tasks: Arc<Tasks>,
     pub(crate) fitness: Arc<Fitness>,
+    pub(crate) departure: Arc<Departure>,
 }
 
 impl Health {
@@ -67,6 +71,7 @@ impl Health {
         let elections = Elections::new(base, &peers, &clock);
         let rules = Rules::new(base, &agreement);
         let fitness = Fitness::new(base, &clock, &rules, &other_clusters);
+        let departure = Departure::new(base, &peers, &fitness);
         let (shrunk, tasks) = (Shrunk::new(base), Tasks::new(base));
         Self {
             peers,
@@ -79,6 +84,7 @@ impl Health {
             shrunk,
             tasks,
             fitness,
+            departure,
         }
     }
 

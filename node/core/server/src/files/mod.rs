@@ -51,6 +51,7 @@ pub use self::tls::{
     CREATE_OR_OPT_OUT, is_closed, raised_tls_modes, required_peer_tls, tls_to_peers,
 };
 use crate::config::{self, Config, Module, Settings, Target};
+use crate::kubernetes::StatefulSet;
 
 /// Longer than a tick of any file system's clock.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -89,6 +90,7 @@ struct Watcher {
     /// The problems of the files when they were last read.
     problems: Vec<String>,
     security: Security,
+    stateful_set: Option<Arc<StatefulSet>>,
 }
 
 /// Watches the files that `config` was loaded from for as long as there is a receiver. `security`
@@ -100,10 +102,11 @@ struct Watcher {
 pub(crate) fn watch(
     config: Config,
     security: Security,
+    stateful_set: Option<Arc<StatefulSet>>,
     fatal: &Fatal,
     mut on_level: impl FnMut(Level) + Send + 'static,
 ) -> watch::Receiver<Arc<FileState>> {
-    let mut watcher = Watcher::new(config, security);
+    let mut watcher = Watcher { stateful_set, ..Watcher::new(config, security) };
     let has_files = !watcher.seen.is_empty();
     let (sender, receiver) = watch::channel(Arc::new(watcher.state.clone()));
     let guard = fatal.guard("files");
@@ -146,8 +149,18 @@ impl Watcher {
         let (started, seen) = (config.settings.clone(), stamps(&config));
         let read_at = Some(Instant::now());
         let (node, problems) = (config.node.clone(), Vec::new());
-        let mut watcher =
-            Self { config, started, node, seen, unsettled: 0, read_at, state, problems, security };
+        let mut watcher = Self {
+            config,
+            started,
+            node,
+            seen,
+            unsettled: 0,
+            read_at,
+            state,
+            problems,
+            security,
+            stateful_set: None,
+        };
         watcher.poll();
         watcher
     }
@@ -155,7 +168,8 @@ impl Watcher {
     /// Reads the files if they changed before the last poll, and not since. Returns whether the
     /// state is new.
     fn poll(&mut self) -> bool {
-        if self.security.take_news_of_members() {
+        let is_resized = self.replicas(&self.config) != self.state.desired.replicas;
+        if self.security.take_news_of_members() || is_resized {
             self.read_at = Some(Instant::now());
         }
         let now = stamps(&self.config);
@@ -189,6 +203,13 @@ impl Watcher {
         report(&self.state, &state);
         self.state = state;
         is_new
+    }
+
+    /// The desired number of members, or 0. A StatefulSet that has fewer pods lowers that number,
+    /// because the kubelet gives a new `balsa.toml` to no pod that is about to end.
+    fn replicas(&self, config: &Config) -> u32 {
+        let pods = self.stateful_set.as_ref().and_then(|set| set.replicas());
+        config.cluster.replicas.unwrap_or(0).min(pods.unwrap_or(u32::MAX))
     }
 
     /// `None` if files changed meanwhile.
@@ -267,7 +288,7 @@ impl Watcher {
         retry |= !unused.is_empty();
         problems.extend(unused);
         self.problems = problems;
-        state.desired.replicas = config.cluster.replicas.unwrap_or(0);
+        state.desired.replicas = self.replicas(&config);
         if state.desired != self.state.desired {
             state.desired.sequence += 1;
         }

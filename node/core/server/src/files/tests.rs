@@ -321,7 +321,8 @@ async fn a_running_node_follows_its_file() {
     let levels = Arc::new(Mutex::new(Vec::new()));
     let heard = Arc::clone(&levels);
     let on_level = move |level| heard.lock().push(level);
-    let mut files = watch(config(dir.path()), Security::default(), &Fatal::default(), on_level);
+    let mut files =
+        watch(config(dir.path()), Security::default(), None, &Fatal::default(), on_level);
     for text in ["[log]\nformat = \"json\"\nlevel = \"debug\"\n", "[log]\nlevel = \"debug\"\n"] {
         put(dir.path(), "balsa.toml", text.as_bytes());
         let restart = text.contains("json");

@@ -1,13 +1,17 @@
 //! Kubernetes' API, from a pod and with its ServiceAccount.
 
+mod rollout;
 pub mod secret;
+mod stateful_set;
+
+pub(crate) use self::stateful_set::StatefulSet;
 
 use std::path::Path;
 use std::time::Duration;
 use std::{env, fs};
 
 use reqwest::{Client, Method};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::config::Issuer;
 use crate::http_client;
@@ -19,13 +23,15 @@ const AUDIENCE: &str = "balsa";
 /// How long an outage of the API may last before those tokens are refused.
 const KEEP_KEYS_MS: u64 = 30 * 24 * 3600 * 1000;
 
-/// A kind of object, as in the paths of the API.
+/// A kind of object, as in the paths of the API: its group with a version, and its name.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Kind(&'static str);
+pub(crate) struct Kind(&'static str, &'static str);
 
 impl Kind {
-    pub(crate) const SECRET: Self = Self("secrets");
-    pub(crate) const CLAIM: Self = Self("persistentvolumeclaims");
+    pub(crate) const SECRET: Self = Self("api/v1", "secrets");
+    pub(crate) const CLAIM: Self = Self("api/v1", "persistentvolumeclaims");
+    const POD: Self = Self("api/v1", "pods");
+    const STATEFUL_SET: Self = Self("apis/apps/v1", "statefulsets");
 }
 
 /// The objects in the pod's namespace.
@@ -84,14 +90,20 @@ impl Namespace {
         self.send(Method::POST, kind, "", Some(object)).map(drop)
     }
 
+    /// Deletes an object, unless it is gone or a newer object has its name.
+    fn delete(&self, kind: Kind, name: &str, uid: &str) -> Result<(), String> {
+        let options = json!({ "preconditions": { "uid": uid } });
+        self.send(Method::DELETE, kind, &format!("/{name}"), Some(&options)).map(drop)
+    }
+
     fn send(
         &self,
         method: Method,
-        Kind(kind): Kind,
+        Kind(group, kind): Kind,
         rest: &str,
         body: Option<&Value>,
     ) -> Result<Option<Value>, String> {
-        let url = format!("{}/api/v1/namespaces/{}/{kind}{rest}", self.server, self.name);
+        let url = format!("{}/{group}/namespaces/{}/{kind}{rest}", self.server, self.name);
         let failed = |why: &str| format!("{method} {url}: {why}");
         let mut request = self.client.request(method.clone(), &url).bearer_auth(&self.token);
         if let Some(json) = body {
@@ -109,8 +121,8 @@ impl Namespace {
         let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
         match status {
             status if status.is_success() => Ok(Some(answer)),
-            status if status == 404 && method == Method::GET => Ok(None),
-            status if status == 409 && method == Method::POST => Ok(None),
+            status if status == 404 && method != Method::POST => Ok(None),
+            status if status == 409 && method != Method::GET => Ok(None),
             status => Err(failed(answer["message"].as_str().unwrap_or(status.as_str()))),
         }
     }

@@ -32,7 +32,8 @@ use self::warnings::expires_soon;
 use crate::base::{Applied, Base, Files, Lifecycle, Quorum, Volume};
 use crate::desired::urls;
 use crate::health::{
-    Agreement, Clock, Elections, Fitness, Health, OtherClusters, PeerStatus, Rules, Shrunk, Tasks,
+    Agreement, Clock, Departure, Elections, Fitness, Health, OtherClusters, PeerStatus, Rules,
+    Shrunk, Tasks,
 };
 use crate::leader::{Seat, target_status};
 use crate::read::Reads;
@@ -66,6 +67,7 @@ pub(crate) struct Report {
     shrunk: Arc<Shrunk>,
     tasks: Arc<Tasks>,
     fitness: Arc<Fitness>,
+    departure: Arc<Departure>,
     writes: Arc<Writes>,
     reads: Arc<Reads>,
     seat: Arc<Seat>,
@@ -97,6 +99,7 @@ impl Report {
             shrunk: health.shrunk.clone(),
             tasks: health.tasks.clone(),
             fitness: health.fitness.clone(),
+            departure: health.departure.clone(),
             writes: writes.clone(),
             reads: reads.clone(),
             seat: seat.clone(),
@@ -145,9 +148,10 @@ impl Report {
         !self.peers.has_answered(id) && self.peers.of(id).is_some_and(|it| it.status.term < term)
     }
 
-    /// Steps that this node cannot take yet as the leader, and why.
+    /// Steps that this node cannot take yet, and why: changes of the members, and its own stop.
     fn waiting(&self) -> Vec<String> {
-        self.seat.leading().map(|it| it.members().waiting()).unwrap_or_default()
+        let changes = self.seat.leading().map(|it| it.members().waiting()).unwrap_or_default();
+        changes.into_iter().chain(self.departure.waiting()).collect()
     }
 
     /// Nodes that it has refused lately as the leader.
@@ -246,6 +250,7 @@ impl Report {
             has_silent_disk: first_failure.is_some_and(|check| check.name == Fitness::DISK_ANSWERS),
             is_tls_raised: files.is_tls_raised,
             outsiders: files.outsiders.clone(),
+            departure: self.departure.intent().into(),
         };
 
         let status = admin::NodeStatus {
