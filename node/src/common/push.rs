@@ -38,15 +38,24 @@ pub(crate) async fn report(
         push(client, request, on_stage).await
     })
     .await?;
-    let refused = is_refused(&pushed);
+    report_outcome(client, &pushed, terminal).await
+}
+
+/// Prints the result of a change, and the verdict of its review.
+pub(crate) async fn report_outcome(
+    client: &Client,
+    pushed: &Activation,
+    terminal: &mut Terminal,
+) -> Result<Exit, Error> {
+    let refused = is_refused(pushed);
     match terminal.is_json() {
-        true => terminal.line(to_json(&pushed).to_string())?,
+        true => terminal.line(to_json(pushed).to_string())?,
         false => {
-            terminal.styled(if refused { BAD } else { GOOD }, describe(&without_advice(&pushed)))?
+            terminal.styled(if refused { BAD } else { GOOD }, describe(&without_advice(pushed)))?
         }
     }
     if !terminal.is_json() {
-        report_trial(client, &pushed, terminal).await?;
+        report_trial(client, pushed, terminal).await?;
         terminal.flush()?;
         note_pause(pushed.pause_ms, terminal);
     }

@@ -25,7 +25,10 @@ const GROUPS: &[Group] = &[
 const MODULE_GROUPS: &[Group] = &[
     ("Project commands", &["new", "generate", "build", "upgrade"]),
     ("Test commands", &["inspect", "check", "host", "profile", "fuzz", "dry-run"]),
-    ("Deployment commands", &["push", "rollback", "list", "history", "trial", "retry", "drop"]),
+    (
+        "Deployment commands",
+        &["push", "save", "wait", "rollback", "list", "history", "trial", "retry", "drop"],
+    ),
     ("Data commands", &["rows", "edit"]),
 ];
 

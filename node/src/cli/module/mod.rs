@@ -15,10 +15,12 @@ mod push;
 mod rehearsal;
 mod rollback;
 mod rows;
+mod save;
 mod script_files;
 mod trial;
 mod upgrade;
 mod verdict;
+mod wait;
 mod warnings;
 
 use std::path::PathBuf;
@@ -59,6 +61,10 @@ pub(super) enum Command {
     Profile(Box<profile::Args>),
     /// Deploy a module; exit code 5 if it is rejected, 3 if that is not decided in time
     Push(push::Args),
+    /// Write a module into a directory of manifests for Kubernetes
+    Save(save::Args),
+    /// Wait until a version in the nodes' files is active; exit codes as for push
+    Wait(wait::Args),
     /// Go back to the previous version of a module, if that is safe; exit codes as for push
     Rollback(rollback::Args),
     /// Show active and desired modules, and why a desired one is not active
@@ -105,6 +111,8 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
         Command::Host(args) => host::run(&args, session.terminal),
         Command::Profile(args) => profile::run(&args, session.terminal),
         Command::Push(args) => push::run(&args, session).await,
+        Command::Save(args) => save::run(&args, session.terminal),
+        Command::Wait(args) => wait::run(&args, session).await,
         Command::Rollback(args) => rollback::run(&args, session).await,
         Command::List => list::run(session).await,
         Command::History { name } => list::history(&name, session).await,

@@ -18,6 +18,7 @@ mod module;
 mod project;
 mod recover;
 mod recover_all;
+mod save;
 mod store;
 mod trial;
 mod validation;

@@ -9,6 +9,8 @@ use balsa_protocol::admin::NodeStatus;
 use rustix::process::{Pid, Signal, kill_process};
 use uuid::Uuid;
 
+use super::swaps::{file, files};
+use crate::fixtures::abacus::{Abacus, Migrate};
 use crate::fixtures::hostile;
 use crate::harness::{Cluster, Setup, TIMEOUT, end_with_this_process, program, until};
 
@@ -118,4 +120,43 @@ async fn balsa_up_runs_nodes_that_reload_their_files() {
     let ended =
         tokio::time::timeout(TIMEOUT, up.wait()).await.expect("`balsa up` ends when it is told to");
     assert!(ended.unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_half_applied_change_harms_nothing_and_a_pipeline_learns_the_outcome() {
+    let first = Abacus::default().wasm();
+    let mut cluster = Cluster::start(files(&[file(&first)])).await;
+    let wait = async |cluster: &Cluster, wasm: &[u8], options: &[&str]| {
+        fs::write(cluster.dir().join("awaited.wasm"), wasm).unwrap();
+        cluster.balsa(&[&["module", "wait", "awaited.wasm"], options].concat()).await
+    };
+    assert!(wait(&cluster, &first, &[]).await.ends(0).contains("activated"));
+
+    // Also the first node, which could begin a cluster, is replaced while the file is missing.
+    for node in &cluster.nodes {
+        fs::remove_file(node.volume.path("abacus.wasm")).unwrap();
+    }
+    for at in [0, 1] {
+        cluster.nodes[at].kill().await;
+        cluster.nodes[at].lose_volume();
+        cluster.nodes[at].start();
+        cluster.ready().await;
+    }
+    let next = Abacus::version("0.2.0").wasm();
+    let ran = wait(&cluster, &next, &["--timeout", "3s"]).await;
+    assert!(ran.code == 3 && ran.err.contains("abacus.wasm does not exist"), "{ran:?}");
+
+    let broken = Abacus { migrate: Migrate::Refuse, ..Abacus::version("0.2.0") }.wasm();
+    cluster.put_all("abacus.wasm", &broken);
+    // The second time, the rejection is older than the command.
+    for _ in 0..2 {
+        let ran = wait(&cluster, &broken, &[]).await;
+        assert!(
+            ran.code == 5 && ran.out.contains("refused") && ran.out.contains("migr"),
+            "{ran:?}"
+        );
+    }
+    cluster.put_all("abacus.wasm", &next);
+    let ran = wait(&cluster, &next, &[]).await;
+    assert!(ran.ends(0).contains("abacus 0.2.0"));
 }

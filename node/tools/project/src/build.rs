@@ -24,13 +24,16 @@ pub const WITH_NAMES: &[&str] = &[
 /// Writes the compressed form of a module beside it, and returns its path.
 pub fn compress(file: &Path) -> Result<PathBuf, Error> {
     let wasm = fs::read(file).map_err(file_error("read", file))?;
-    let compressed = file.with_added_extension("zst");
-    let packed = zstd::bulk::Compressor::new(ZSTD_LEVEL).and_then(|mut compressor| {
-        compressor.include_checksum(true)?;
-        compressor.compress(&wasm)
-    });
-    replace(&compressed, &packed.map_err(file_error("write", &compressed))?)?;
-    Ok(compressed)
+    let path = file.with_added_extension("zst");
+    replace(&path, &compressed(&wasm).map_err(file_error("write", &path))?)?;
+    Ok(path)
+}
+
+/// The compressed form of a module.
+pub fn compressed(wasm: &[u8]) -> io::Result<Vec<u8>> {
+    let mut compressor = zstd::bulk::Compressor::new(ZSTD_LEVEL)?;
+    compressor.include_checksum(true)?;
+    compressor.compress(wasm)
 }
 
 /// Returns the path of the module. The compiler's messages go to standard error, or if `is_quiet`
