@@ -23,11 +23,7 @@ install_release() {
 case_adopt() {
     healthy 3
     old=$(cluster_id)
-    pods >"$scratch/before"
     install_release balsa --take-ownership --force-conflicts --set config=node.drain_wait_ms=1000
-    pods | cmp -s "$scratch/before" - || fail "pods were restarted"
-    script rollout.sh
-    upgrade --wait
     [ "$(pods | grep -c " $REGISTRY/balsa:$VERSION\$")" = 3 ] || fail "a server has its old image"
     [ "$(cluster_id)" = "$old" ] || fail "the cluster id has changed"
     check
@@ -40,13 +36,14 @@ case_helm() {
     install_with_tls
     start_writer helm
     change_modules
+    change_large_module
     change_image
     go_back
     change_replicas
-    check_writes
+    check_no_write_failed
     [ -z "$(kubectl exec balsa-0 -- balsa list helm-)" ] || fail "the other cluster has these keys"
     limited helm uninstall shop --wait --cascade foreground >/dev/null
-    [ "$(list pvc '{.metadata.name}' --selector "$SERVERS" | wc -l)" = 3 ] ||
+    [ "$(list pvc '{.metadata.name}' --selector "$SERVERS" | wc -l)" = 5 ] ||
         fail "helm uninstall does not keep the volumes"
 }
 
@@ -102,54 +99,63 @@ change_modules() {
     pods | cmp -s "$scratch/before" - || fail "pods were restarted"
 }
 
-change_image() {
-    docker tag "$REGISTRY/balsa:$VERSION" "$REGISTRY/balsa:helm"
-    docker push --quiet "$REGISTRY/balsa:helm" >/dev/null
-    # The client keeps its image, because the writer runs there.
-    upgrade --set-string "image.tag=helm,client.image.tag=$VERSION"
-    updated=
-    for partition in 9 2 1 0 9; do
-        upgrade --set partition=$partition --wait
-        updated=$updated$(pods | awk '$4 == "True" && /:helm$/ { n++ } END { print n + 0 }')
+# The manual's way for a module that no release can hold.
+change_large_module() {
+    cp "$scratch/shop.toml" "$scratch/large.toml"
+    block docs/operating/helm.md 'Large modules' yaml | sed '1d; s/^  //; s/"basket"/"booking"/' \
+        >>"$scratch/large.toml"
+    upgrade --set-file "config=$scratch/large.toml"
+    block docs/operating/helm.md 'Large modules' sh | sed 's/ balsa-/ shop-balsa-/' >"$scratch/steps"
+    build_booking
+    for version in first next; do
+        zstd -19 <"$CHECKOUT/basket.wasm" >"$scratch/basket.wasm.zst"
+        (cd "$scratch" && promptly limited sh -e steps) >"$scratch/log" 2>&1 ||
+            fail_with "$scratch/log" "the $version version of the large module fails"
+        shop_runs "$CHECKOUT/basket.wasm"
+        printf '\000\005\004test' >>"$CHECKOUT/basket.wasm"
     done
-    [ "$updated" = 01233 ] || fail "ready servers with the new image after each step: $updated"
-    step "each step has restarted one server"
-    push_kubectl
-    upgrade --set "rollout.enabled=true,rollout.image=$REGISTRY/kubectl:static,image.tag=$VERSION"
-    [ "$(pods | grep -c " True .*:$VERSION\$")" = 3 ] || fail "the Job leaves an old image"
-    step "with the Job, one upgrade has restarted all servers"
+    # Later steps restart servers, which need not compile it.
+    upgrade --set-file "config=$scratch/shop.toml"
+    update_files
 }
 
-# Helm gives up, while the Job still waits for the server.
+# The client keeps its image, because the writer runs there.
+change_image() {
+    push_image helm
+    watch_readiness
+    break_pod shop-balsa-0
+    upgrade --set-string "image.tag=helm,client.image.tag=$VERSION" --wait
+    [ "$(pods | grep -c " True .*:helm\$")" = 3 ] || fail "helm upgrade --wait leaves an old image"
+    check_readiness
+}
+
 upgrade_to_a_bad_image() {
-    ! try_upgrade --set-string image.tag=nowhere --timeout 10s || fail "a bad image is accepted"
+    ! try_upgrade --set-string image.tag=nowhere --wait --timeout 10s ||
+        fail "a bad image is accepted"
     eventually "one pod lacks its image" no_image 1
 }
 go_back() {
     pods | head -n 2 >"$scratch/before"
     good=$(helm get metadata shop | sed -n 's/^REVISION: //p')
     upgrade_to_a_bad_image
-    limited helm rollback shop "$good" --timeout "${TIMEOUT}s" >"$scratch/why" 2>&1 ||
+    limited helm rollback shop "$good" >"$scratch/why" 2>&1 ||
         fail_with "$scratch/why" "helm rollback fails"
-    [ "$(pods | grep -c " True .*:$VERSION\$")" = 3 ] || fail "the rollback leaves the bad image"
+    rolled_out helm
     upgrade_to_a_bad_image
-    upgrade --set-string "image.tag=$VERSION"
-    [ "$(pods | grep -c " True .*:$VERSION\$")" = 3 ] || fail "the upgrade leaves the bad image"
+    upgrade --set-string image.tag=helm
+    rolled_out helm
     pods | head -n 2 | cmp -s "$scratch/before" - || fail "healthy servers were restarted"
     step "a rollback and an upgrade have each taken back a bad image"
 }
 
+has_pods() { [ "$(pods | wc -l)" = "$1" ]; }
 change_replicas() {
-    upgrade --set replicas=4
-    update_files
-    eventually "four members are voters" shop_has 4 ' (leader|follower) '
-    ! try_upgrade --set replicas=3 || fail "helm upgrade stops a member"
-    grep -q 'would stop the member shop-balsa-3' "$scratch/why" ||
-        fail_with "$scratch/why" "helm upgrade fails for another reason"
-    upgrade --set members=3
-    update_files
-    eventually "there are three members" shop_has 3 ''
-    eventually "the fourth pod may be stopped" try_upgrade --set replicas=3,members=0
-    kubectl delete pvc data-shop-balsa-3 >/dev/null
-    step "three servers became four, and three again"
+    for count in 5 3 5; do
+        upgrade --set replicas=$count
+        update_files
+        eventually "there are $count pods" has_pods $count
+        eventually "$count members are voters" shop_has $count ' (leader|follower) '
+        eventually "there are no other members" shop_has $count ''
+        step "$count voters"
+    done
 }

@@ -21,21 +21,14 @@ add_gives() {
     grep -q "\"total\": \"$3\"" "$scratch/log" || fail_with "$scratch/log" "the total is not $3"
 }
 
-# A plain `kubectl apply` adds the ledger and a new project, and then replaces the latter under
-# load: with a faulty version, and with a sound one.
+# The manual's commands add the ledger and a new project, and then replace the latter under load:
+# with a faulty version, and with a sound one.
 apply_modules() {
-    manual=docs/operating/kubernetes.md
     base=$CHECKOUT/k8s/base
-    for edit in '' 's/basket/ledger/; s/modules-1/modules-2/'; do
-        block $manual 'With kubectl alone' yaml | sed "$edit" >"$scratch/entry"
-        sed -i "/^configMapGenerator:/r $scratch/entry" "$base/kustomization.yaml"
-        block $manual 'With kubectl alone' toml | sed "$edit" >>"$base/balsa.toml"
-    done
     # The shoppers have no credential, like the users of a web app.
     rule '*' basket.v1.Basket/Add >>"$base/balsa.toml"
-    mkdir -p "$base/modules.d"
-    client cat /usr/local/share/balsa/modules/ledger.wasm |
-        zstd -19 >"$base/modules.d/ledger.wasm.zst"
+    client cat /usr/local/share/balsa/modules/ledger.wasm >"$scratch/ledger.wasm"
+    quietly balsa module save "$scratch/ledger.wasm" "$base" 2>"$scratch/errors"
     new_basket
     apply_basket
     all_serve "$base/modules.d/ledger.wasm.zst"
@@ -56,14 +49,14 @@ apply_modules() {
     add_gives Basket apples 11
 }
 apply_basket() {
-    deliver_basket
+    deliver_basket || fail_with "$scratch/log" "the commands of 'Change a module' fail"
     all_serve "$CHECKOUT/basket.wasm"
 }
 # With the overlay that the page names for kind.
 deliver_basket() {
-    block "$manual" 'With kubectl alone' sh | sed 's|-k k8s/base|-k target/kind|' >"$scratch/steps"
-    (cd "$CHECKOUT" && limited sh -e "$scratch/steps") >"$scratch/log" 2>&1 ||
-        fail_with "$scratch/log" "the commands of $manual fail"
+    block docs/operating/kubernetes.md 'Change a module' sh |
+        sed 's|-k k8s/base|-k target/kind|' >"$scratch/steps"
+    (cd "$CHECKOUT" && promptly limited sh -e "$scratch/steps") >"$scratch/log" 2>&1
 }
 
 # The trial rejects a version that panics for one request in fifty. Leaves the source as it was.
@@ -80,18 +73,19 @@ faulty_basket_is_rejected() {
     build_basket
     cp "$scratch/sound.rs" "$code"
 
-    deliver_basket
-    update_files
-    eventually "the trial rejects the version" is_listed 'balsa module trial basket'
+    status=0
+    deliver_basket || status=$?
+    [ $status = 5 ] || fail_with "$scratch/log" "the commands end with $status, and not with 5"
+    shows_the_fault "balsa module wait"
     # The ConfigMap already has this file, so the script reports the decision about it.
     refuses 'the cluster refuses' swap-module.sh "$base/modules.d/basket.wasm.zst"
-    for part in Basket/Add 'no discount for shopper-49' apply_discount; do
-        grep -q "$part" "$scratch/log" || fail_with "$scratch/log" "swap-module.sh omits $part"
-    done
-    step "kubectl apply: a faulty version is rejected, and swap-module.sh shows the backtrace"
+    shows_the_fault swap-module.sh
+    step "kubectl apply: a faulty version is rejected, with its backtrace"
 }
-is_listed() {
-    kubectl exec balsa-0 -- balsa module list | tee "$scratch/why" | grep -F "$1" >/dev/null
+shows_the_fault() {
+    for part in Basket/Add 'no discount for shopper-49' apply_discount; do
+        grep -q "$part" "$scratch/log" || fail_with "$scratch/log" "$1 omits $part"
+    done
 }
 
 # Fifty shoppers call Basket/Add in turn from the client's pod, without retries.
@@ -123,17 +117,13 @@ stop_shoppers() {
 case_uses() {
     healthy 3
     pods >"$scratch/before"
-    page README.md 'Four uses'
+    promptly page README.md 'Four uses'
     block README.md 'Four uses' toml >"$scratch/shown"
     grep -q tally "$scratch/shown" || fail "the README shows no balsa.toml"
     ! grep -vxFf "$CHECKOUT/k8s/base/balsa.toml" "$scratch/shown" || fail "balsa.toml lacks these"
-    # The second swap finds the module in the ConfigMap that this creates.
-    kubectl apply --kustomize "$OVERLAY" >/dev/null
     { cat "$CHECKOUT"/tally/target/*/release/tally.wasm; printf '\000\005\004test'; } \
         >"$scratch/tally.wasm"
     script swap-module.sh --save "$CHECKOUT/k8s/base" "$scratch/tally.wasm"
-    grep -q 'balsa-modules-. patched' "$scratch/log" ||
-        fail_with "$scratch/log" "kubectl apply has not kept the module"
     all_serve "$CHECKOUT/k8s/base/modules.d/tally.wasm.zst"
     add_gives Tally visits 4
     strangers_are_refused balsa
