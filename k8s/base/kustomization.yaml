@@ -1,4 +1,5 @@
-# Three servers and a client, in the current namespace: kubectl apply -k k8s/base
+# Three servers and a client, in the current namespace:
+# kubectl apply --server-side --force-conflicts -k k8s/base
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 
@@ -17,11 +18,8 @@ labels:
   - pairs:
       app.kubernetes.io/part-of: balsa
 
-# `kubectl apply` takes 180 KiB for each ConfigMap, so more modules go into balsa-modules-1 to
-# balsa-modules-8. `k8s/kind/swap-module.sh --save k8s/base FILE` adds one like this:
-#
-#   - name: balsa-modules-1
-#     files: [modules.d/basket.wasm.zst]
+# A ConfigMap holds 1 MiB, or 180 KiB if you apply it without --server-side. So more modules go into
+# the ConfigMaps balsa-modules-1 to balsa-modules-8. `balsa module save FILE k8s/base` adds one.
 configMapGenerator:
   - name: balsa
     files:
@@ -32,6 +30,9 @@ configMapGenerator:
 generatorOptions:
   # With a hash in the name, each change would restart all pods. Nodes watch the files instead.
   disableNameSuffixHash: true
+  annotations:
+    # Otherwise Argo CD cannot apply a ConfigMap with more than 180 KiB of modules.
+    argocd.argoproj.io/sync-options: ServerSideApply=true
 
 images:
   # Overlays set newName and newTag.

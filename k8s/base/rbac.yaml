@@ -1,5 +1,7 @@
 # If you may not create Roles, the other objects still apply. The servers of a new cluster then
 # wait for their certificates: balsa cert secret --namespace NAME | kubectl apply -f -
+# Without the Role, you must also delete an unready pod yourself if it needs a new template, and
+# lower `replicas` in balsa.toml before you lower it in the StatefulSet.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -28,6 +30,17 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     verbs: [create]
+  # A server reads the number of pods, and which template is the newest.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [get]
+    resourceNames: [balsa]
+  # A rolling update waits for a pod that is not ready, even if the new template is that pod's fix.
+  # So a server deletes such a pod, which then returns with the new template.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [get, delete]
+    resourceNames: [balsa-0, balsa-1, balsa-2, balsa-3, balsa-4, balsa-5, balsa-6, balsa-7, balsa-8]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

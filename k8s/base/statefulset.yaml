@@ -6,19 +6,19 @@ metadata:
     app.kubernetes.io/name: balsa
     app.kubernetes.io/component: server
 spec:
-  # As in balsa.toml.
+  # As in balsa.toml. The cluster has as many members as the smaller of the two numbers.
   replicas: 3
   serviceName: balsa-headless
   # With OrderedReady, balsa-1 would start only when balsa-0 is ready, which needs a majority.
   podManagementPolicy: Parallel
+  # Kubernetes restarts the pods one at a time when the template changes. The nodes make that safe
+  # (docs/operating/kubernetes.md#rolling-updates).
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
-      # Above all ordinals, so that Kubernetes restarts nothing when the template changes. It would
-      # restart the next pod while another one is down, and so stop a majority.
-      # k8s/kind/rollout.sh restarts the pods, and checks the cluster in between.
-      partition: 9
-  # For rollout.sh --undo.
+      # Without this 0, an outdated pod that is deleted out of turn returns with the old template.
+      partition: 0
+  # For `kubectl rollout undo`.
   revisionHistoryLimit: 3
   selector:
     matchLabels:
@@ -37,8 +37,10 @@ spec:
       automountServiceAccountToken: false
       # Otherwise Kubernetes sets BALSA_PORT and similar variables for the Service balsa.
       enableServiceLinks: false
-      # On SIGTERM a node transfers leadership, drains and writes its state, so it needs no preStop.
-      terminationGracePeriodSeconds: 60
+      # Stopping a node while another one is down would stop the cluster. So after SIGTERM, a node
+      # keeps voting until a majority is ready without that node, for up to these seven days. In a
+      # healthy cluster, a node stops within seconds, and needs no preStop.
+      terminationGracePeriodSeconds: 604800
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -90,6 +92,10 @@ spec:
             # A node that needs certificates and has none creates this Secret, and balsa-tls-ca.
             - name: BALSA_TLS_SECRET
               value: balsa-tls
+            # With this, a node keeps voting after SIGTERM while the majority needs it, reads the
+            # StatefulSet's `replicas`, and deletes outdated pods that are not ready.
+            - name: BALSA_STATEFUL_SET
+              value: balsa
           ports:
             - name: client
               containerPort: 6000
@@ -105,6 +111,8 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 300
+            # Otherwise a process that hangs would get the pod's seven days to stop.
+            terminationGracePeriodSeconds: 60
           # Does not depend on other nodes: a restart would not bring back a leader.
           livenessProbe:
             httpGet:
@@ -113,6 +121,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
+            terminationGracePeriodSeconds: 60
           # A voter that knows the leader, has applied nearly all entries, and is not stopping.
           readinessProbe:
             httpGet:
@@ -200,7 +209,8 @@ spec:
                   items: [{key: ca.crt, path: ca.crt}]
               - downwardAPI:
                   items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]
-  # The volumes remain when pods or the StatefulSet are deleted.
+  # The volumes remain when pods or the StatefulSet are deleted. Never let Kubernetes delete them
+  # with a persistentVolumeClaimRetentionPolicy: a recovery begins by scaling to zero.
   volumeClaimTemplates:
     - metadata:
         name: data

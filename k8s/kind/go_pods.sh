@@ -9,5 +9,5 @@ check_overlay --selector "$clients"
 
 delete deployment/balsa-client
 say "applying the client of $overlay"
-kube apply --kustomize "$overlay" --selector "$clients"
+apply "$overlay" --selector "$clients"
 wait_for_check

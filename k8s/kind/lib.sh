@@ -31,7 +31,7 @@ context=${CONTEXT-kind-$cluster}
 namespace=
 overlay=
 # For one step.
-timeout=${default_timeout:-180}
+timeout=180
 timeout_given=
 
 usage() {
@@ -119,14 +119,9 @@ read_overlay() {
     manifests=$($KUBECTL kustomize "$overlay") || fail "$overlay is not a valid overlay"
 }
 
-# apply DIRECTORY [OPTIONS]: on the server's side if an object is too large for the annotation in
-# which kubectl keeps a copy of it.
-apply() {
-    case $(kube apply --dry-run=server --kustomize "$@" 2>&1) in
-        *'annotations: Too long'*) kube apply --server-side --force-conflicts --kustomize "$@" ;;
-        *) kube apply --kustomize "$@" ;;
-    esac
-}
+# apply DIRECTORY [OPTIONS]: on the server's side, because a client-side apply rejects a ConfigMap
+# with more than 180 KiB of modules.
+apply() { kube apply --server-side --force-conflicts --kustomize "$@"; }
 
 # Stops the script if Kubernetes would reject the overlay, before anything is deleted. Options limit
 # what is checked.
@@ -139,19 +134,6 @@ check_overlay() {
     esac
 }
 
-# Stops the script if the overlay has fewer servers than run now, unless --fewer is given. The
-# remaining ones may lack a majority.
-fewer=
-check_replicas() {
-    running=$(kube get statefulset balsa --ignore-not-found --output 'jsonpath={.spec.replicas}')
-    desired=$(printf '%s\n' "$manifests" | awk '
-        /^kind: / { kind = $2 }
-        /^  replicas: / && kind == "StatefulSet" { print $2 }')
-    [ -n "$fewer" ] || [ "${running:-0}" -le "${desired:-1}" ] ||
-        fail "there are $running servers, but $overlay has $desired. Change its replicas," \
-            "remove members first (docs/operating/kubernetes.md#scale), or pass --fewer"
-}
-
 # delete OBJECT [OPTIONS]: deletes it, and waits until its pods are gone.
 delete() {
     say "deleting $1"
@@ -162,21 +144,25 @@ delete() {
 # --- Waiting --------------------------------------------------------------------------------------
 
 # eventually SECONDS COMMAND...: repeats COMMAND until it succeeds, or returns 1 after that time.
-# COMMAND may set `why` to what it waits for, and move `deadline` (in Unix seconds).
 eventually() {
     deadline=$(($(date +%s) + $1))
     shift
-    why=
-    said=
     until "$@"; do
         [ "$(date +%s)" -lt $deadline ] || return 1
-        [ "$why" = "$said" ] || say "waiting: $why"
-        said=$why
         sleep 1
     done
 }
 
 show_servers() { kube get pods --selector "$servers" --output wide; }
+
+wait_for_servers() {
+    say "waiting until all servers are ready, with the newest template"
+    kube rollout status statefulset/balsa --timeout="${timeout}s" || {
+        show_servers >&2
+        fail "not all servers are ready and up to date after $timeout s;" \
+            "see 'kubectl describe pod' and 'kubectl logs'"
+    }
+}
 
 # The client becomes ready when its check of the cluster has passed.
 wait_for_check() {

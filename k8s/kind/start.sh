@@ -1,26 +1,23 @@
 #!/bin/sh
-# start.sh [--binary FILE] [--fewer]: builds the images, creates a kind cluster and a registry if
-# there are none, pushes the images, deploys, and shows the client's check of the cluster.
+# start.sh [--binary FILE]: builds the images, creates a kind cluster and a registry if there are
+# none, pushes the images, deploys, and shows the client's check of the cluster.
 #
 # A new cluster is closed: its servers create their certificates (docs/operating/security.md).
 #
-# Run again, it deploys what has changed in the images and manifests, and rollout.sh restarts one
+# Run again, it deploys what has changed in the images and manifests, and Kubernetes restarts one
 # server at a time. Modules of swap-module.sh are replaced by those in the manifests.
 #
 #   --binary FILE         use this binary of `make release`, instead of compiling in Docker
 #                         [default: $BALSA_KIND_BINARY]
-#   --fewer               allow fewer servers than run now; they may lack a majority
 #
 # Without --overlay it deploys the same overlay as the last time, at first k8s/overlays/kind.
 . "$(dirname "$0")/lib.sh"
 
 binary=${BALSA_KIND_BINARY:-}
 own_option() {
-    case $1 in
-        --fewer) fewer=1 ;;
-        --binary) take_value "$@"; binary=$value ;;
-        *) return 1 ;;
-    esac
+    [ "$1" = --binary ] || return 1
+    take_value "$@"
+    binary=$value
 }
 take_options "$@"
 need_kind
@@ -62,7 +59,7 @@ replace_image() {
     done
 }
 
-# The options of the scripts that this one calls.
+# The options for kind-with-registry.sh.
 set -- --context "$context"
 [ -z "$timeout_given" ] || set -- "$@" --timeout "$timeout"
 [ -z "$namespace" ] || set -- "$@" --namespace "$namespace"
@@ -71,7 +68,6 @@ say "building the images"
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' "$root/Cargo.toml")
 "$root/docker/build.sh" --tag "$version" ${binary:+--binary "$binary"}
 "$here/kind-with-registry.sh" "$@"
-check_replicas
 say "pushing the images to localhost:$registry_port"
 push balsa
 images=$(replace_image balsa)
@@ -92,7 +88,7 @@ cat >"$deployed/kustomization.yaml" <<-YAML
 	$images
 	YAML
 apply "$deployed"
-"$here/rollout.sh" "$@"
+wait_for_servers
 wait_for_check
 say "try: kubectl ${context:+--context $context }${namespace:+--namespace $namespace }exec -it" \
     "deploy/balsa-client -- balsa put a b"

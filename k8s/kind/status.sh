@@ -8,10 +8,6 @@ need_cluster
 say "Kubernetes"
 kube get statefulset,deployment,pods,services,persistentvolumeclaims,poddisruptionbudgets \
     --output wide --selector app.kubernetes.io/name=balsa
-template=$(kube get statefulset balsa --ignore-not-found \
-    --output 'jsonpath={.status.updateRevision}')
-old=$(kube get pods --selector "$servers,controller-revision-hash!=$template" --output name)
-[ -z "$old" ] || say "the servers' template has changed; k8s/kind/rollout.sh restarts them"
 
 say "the client's check"
 kube logs deployment/balsa-client --tail=10 || say "there is no client; go_pods.sh creates it"

@@ -4,11 +4,12 @@
 #
 # It replaces the module of the same name, or is added to balsa.toml. Before that, its compatibility
 # and its migrations are checked. The leader then reviews it in full. Exit code 5 if either rejects
-# it. The review's verdict is printed, with its findings and what it has not checked. Without
-# --timeout, the script waits for as long as the review runs.
+# it. `balsa module wait` prints the review's verdict. Without --timeout, the script waits for as
+# long as the review runs.
 #
 #   --save DIR            then write it to the manifests in DIR too, such as k8s/base, so that the
-#                         next `kubectl apply` keeps it
+#                         next apply keeps it. Needs balsa on this machine; BALSA names another
+#                         command
 #   --unchecked           skip the check, for example if balsa.toml allows breaking changes
 #   --skip-trial          activate this version without a trial, for example as a hotfix
 . "$(dirname "$0")/lib.sh"
@@ -33,9 +34,24 @@ size=$(($(wc -c <"$file")))
 [ $size -le 1000000 ] ||
     fail "$file has $size bytes, too many for a ConfigMap; compress it: zstd -19 $file"
 command -v base64 >/dev/null || fail "base64 is missing"
-for each in ${save:+balsa.toml kustomization.yaml}; do
-    [ -w "$save/$each" ] || fail "--save needs $save/$each, and the right to write it"
-done
+
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+trap 'exit 130' INT TERM HUP
+
+# The manifests must not get a module that the cluster rejects, and the cluster should not get a
+# module that the manifests cannot take. So the module is first saved into a copy of the manifests.
+# `command` bypasses the function balsa below.
+save_into() { command ${BALSA:-balsa} module save "$file" "$1"; }
+if [ -n "$save" ]; then
+    need "${BALSA:-balsa}" README.md
+    for each in balsa.toml kustomization.yaml; do
+        [ -w "$save/$each" ] || fail "--save needs $save/$each, and the right to write it"
+    done
+    cp -R -L "$save" "$scratch/manifests"
+    save_into "$scratch/manifests" >/dev/null ||
+        fail "the module cannot be saved in $save; nothing was changed"
+fi
 need_cluster
 
 # --- The module -----------------------------------------------------------------------------------
@@ -50,45 +66,18 @@ name=$(printf '%s\n' "$about" | awk '$1 == "name" { print $2; exit }')
 hash=$(printf '%s\n' "$about" | awk '$1 == "hash" { print substr($2, 1, 12); exit }')
 say "module $name, hash $hash"
 
-# JSON has hashes in base64, in which two characters stand for three hexadecimal digits.
-hex_to_base64() {
-    alphabet=ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/
-    for digits in $(echo "$1" | sed 's/.../& /g'); do
-        for position in $((0x$digits / 64 + 1)) $((0x$digits % 64 + 1)); do
-            printf %s "$(echo "$alphabet" | cut -c "$position")"
-        done
-    done
-}
-
-# Sets `state` to "active", to the log index at which the cluster refused this module last, or to
-# nothing. A refusal counts until the module of this name changes.
-read_state() {
-    history=$(on_server module history -o json) || return 1
-    state=$(printf '%s\n' "$history" | awk -v name="$name" -v hash="$(hex_to_base64 "$hash")" '
-        !index($0, "\"name\":\"" name "\"") { next }
-        { is_this = index($0, "\"hash\":\"" hash); refused = "" }
-        !/"refused":[{]/ { active = is_this && /"activated":[{]/; next }
-        is_this && match($0, /"index":"[0-9]+/) { refused = substr($0, RSTART + 9, RLENGTH - 9) }
-        END { print active ? "active" : refused }')
-}
-read_state || fail "the history of the modules cannot be read"
-
 # With the exit code of `balsa module push`.
 rejected() { printf 'error: %s\n' "$*" >&2; exit 5; }
 
 if [ -z "$unchecked" ]; then
     say "checking compatibility and migrations; the leader's full review follows"
-    # The check of 0.5.0 has no trial, and so lacks this flag.
-    quick=$(balsa module check --help </dev/null | grep -o -e --skip-trial | head -n 1)
-    balsa module check --against-cluster ${quick:+"$quick"} <"$file" || case $? in
+    balsa module check --against-cluster --skip-trial <"$file" || case $? in
         1 | 5) rejected "the module did not pass; nothing was changed" ;;
         *) fail "the module could not be checked; nothing was changed" ;;
     esac
 fi
 
-scratch=$(mktemp -d)
-trap 'rm -rf "$scratch"' EXIT
-trap 'exit 130' INT TERM HUP
+# --- The ConfigMap --------------------------------------------------------------------------------
 
 # The module's path in the balsa.toml on standard input, if it has one.
 path_in_toml() {
@@ -99,51 +88,6 @@ path_in_toml() {
         /^(path|url) = "[^"]/ && found { print $2; exit }'
 }
 section() { printf '\n[[module]]\nname = "%s"\npath = "%s"\n' "$name" "$1"; }
-is_compressed() { [ "$(od -An -N4 -tx1 <"$file" | tr -d ' \n')" = 28b52ffd ]; }
-
-# --- The manifests --------------------------------------------------------------------------------
-
-# Prints the kustomization with one more ConfigMap, which has the file $1.
-with_configmap() {
-    manifests=$($KUBECTL kustomize "$save") || fail "$save is not a valid overlay"
-    number=1
-    while printf '%s\n' "$manifests" | grep -qx "  name: balsa-modules-$number"; do
-        number=$((number + 1))
-    done
-    [ $number -le 8 ] || fail "$save has all eight ConfigMaps for modules; add $1 to one of them"
-    awk -v number=$number -v file="$1" '
-        /^[a-zA-Z]/ { is_list = /^configMapGenerator:/ }
-        is_list && !done && match($0, /^ *- /) {
-            indent = substr($0, 1, RLENGTH - 2)
-            print indent "- name: balsa-modules-" number
-            print indent "  files: [" file "]"
-            print indent "  options: {disableNameSuffixHash: true}"
-            done = 1
-        }
-        { print }
-        END { exit !done }' "$save/kustomization.yaml" ||
-        fail "$save/kustomization.yaml needs a configMapGenerator whose entries begin with '- '"
-}
-
-# The new files wait in $scratch until the cluster has accepted the module.
-if [ -n "$save" ]; then
-    saved=$(path_in_toml <"$save/balsa.toml") || fail "$save/balsa.toml is invalid"
-    if [ -z "$saved" ]; then
-        saved=modules.d/$name.wasm
-        if is_compressed || command -v zstd >/dev/null; then saved=$saved.zst; fi
-        with_configmap "$saved" >"$scratch/kustomization.yaml"
-    elif [ ! -w "$save/$saved" ]; then
-        fail "$save/balsa.toml has $name in $saved, which is not a writable file in $save"
-    fi
-    if [ "${saved%.zst}" = "$saved" ] || is_compressed; then
-        cat <"$file"
-    else
-        need zstd https://facebook.github.io/zstd
-        zstd -19 <"$file"
-    fi >"$scratch/module"
-fi
-
-# --- The ConfigMap --------------------------------------------------------------------------------
 
 patch=$scratch/patch
 map=balsa
@@ -175,71 +119,42 @@ say "$answer"
 
 # --- The cluster ----------------------------------------------------------------------------------
 
+# The cluster's verdict so far. Exit code 0 if the module is active, and 5 if it is rejected.
+last_verdict() { balsa module wait --timeout 1s <"$file"; }
+refused() { rejected "the cluster refuses $hash; the previous module stays active"; }
+
 # `skip_trial` in balsa.toml would also apply to later versions, so the module is pushed instead.
 # Servers then find that the new file has the active code.
-if [ -n "$skip_trial" ] && [ "$state" != active ]; then
+if [ -n "$skip_trial" ] && ! last_verdict >/dev/null 2>&1; then
     balsa module push --skip-trial <"$file" ||
         say "the push has failed, so the trial is not skipped"
 fi
 
-# Without a change, servers do not try again, and an earlier refusal is the result.
-old_state=$state
-case $answer in *'no change'*) old_state= ;; esac
-
-# Servers also ignore an unchanged file whose version a push or a rollback has replaced.
 if on_server status 2>&1 | grep -qF "module $name: the files have $hash, but"; then
+    # Servers ignore an unchanged file whose version a push or a rollback has replaced.
     on_server module retry "$name"
-    old_state=$state
+elif [ "${answer%'(no change)'}" != "$answer" ]; then
+    # Servers do not review an unchanged file again, so an earlier rejection is the result.
+    last_verdict >"$scratch/verdict" 2>&1 || [ $? != 5 ] || { cat "$scratch/verdict"; refused; }
 fi
 
-# Prints the stage of this module's review, while that runs.
-review_stage() {
-    on_server module list -o json | grep -F "\"change\":{\"hash\":\"$(hex_to_base64 "$hash")" |
-        sed -En 's/.*"stage":"(.*)","stage_kind":"STAGE_KIND_(REHEARSING|TRIAL)".*/\1/p'
+# The kubelet updates files within 90 s, but at once if an annotation of the pod changes. The
+# kubelet may not know the new ConfigMap yet, so this is repeated. The first change comes after the
+# wait has begun, because the wait distrusts an earlier rejection for two minutes.
+nudge_kubelets() {
+    seconds=0
+    # The directory is deleted when the script ends.
+    while sleep 1 && [ -d "$scratch" ]; do
+        seconds=$((seconds + 1))
+        [ $((seconds % 10)) != 2 ] || kube annotate pods --selector "$servers" --overwrite \
+            "balsa/update-files=$hash-$$-$seconds" || true
+    done
 }
-
-# The kubelet updates files within 90 s, but at once if an annotation of the pod changes. It may not
-# know the new ConfigMap yet, so this is repeated.
-polls=0
-is_decided() {
-    [ $((polls % 10)) != 0 ] || kube annotate pods --selector "$servers" --overwrite \
-        "balsa/update-files=$hash-$polls" >/dev/null
-    polls=$((polls + 1))
-    why="the cluster has not activated $hash"
-    stage=$(review_stage 2>/dev/null)
-    if [ -n "$stage" ]; then
-        why="$why ($stage)"
-        [ -n "$timeout_given" ] || deadline=$(($(date +%s) + timeout))
-    fi
-    read_state 2>/dev/null || return 1
-    [ "$state" = active ] || { [ -n "$state" ] && [ "$state" != "$old_state" ]; }
-}
-eventually "$timeout" is_decided || fail "$why after $timeout s; it may still do so"
-# The list has the verdict of the active version, and what its review has not checked.
-on_server module list
-
-# This command fails if no version was tried. In a server's pod, it may see users' requests.
-has_findings=
-has_report=
-case $(on_server module trial "$name" -o json 2>/dev/null) in
-    *"\"hash\":\"$(hex_to_base64 "$hash")"*'"findings":[{'*) has_findings=1 has_report=1 ;;
-    *"\"hash\":\"$(hex_to_base64 "$hash")"*'"warnings":[{'*) has_report=1 ;;
-    *"\"hash\":\"$(hex_to_base64 "$hash")"*'"new_errors":"'[1-9]*) has_report=1 ;;
+nudge_kubelets >/dev/null &
+balsa module wait ${timeout_given:+--timeout "${timeout}s"} <"$file" || case $? in
+    5) refused ;;
+    *) fail "the cluster has not activated $hash; it may still do so" ;;
 esac
-[ -z "$has_report" ] || on_server module trial "$name" || true
 
-if [ "$state" != active ]; then
-    [ -z "$has_findings" ] || say "to activate $hash nevertheless, repeat this with --skip-trial"
-    rejected "the cluster refuses $hash; the previous module stays active"
-fi
-
-[ -n "$save" ] || exit 0
-mkdir -p "$(dirname "$save/$saved")"
-cat "$scratch/module" >"$save/$saved"
-if [ -e "$scratch/kustomization.yaml" ]; then
-    cat "$scratch/kustomization.yaml" >"$save/kustomization.yaml"
-    section "$saved" >>"$save/balsa.toml"
-fi
-say "saved as $save/$saved"
-[ $(($(wc -c <"$scratch/module"))) -le $((180 * 1024)) ] ||
-    say "a file of this size needs: kubectl apply --server-side --force-conflicts"
+[ -z "$save" ] || save_into "$save"
+on_server module list

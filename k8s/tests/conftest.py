@@ -9,6 +9,7 @@ import pathlib
 import subprocess
 import tempfile
 
+import pytest
 import yaml
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -36,6 +37,18 @@ def rendered_with(overlay, *components):
         kustomization = {"resources": paths[:1], "components": paths[1:]}
         (directory / "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
         return rendered(directory)
+
+
+@pytest.fixture(scope="session")
+def released(tmp_path_factory):
+    """The directory k8s of release 0.5.0."""
+    command = ["git", "archive", "16e79e1afa97b8e4b0f5a0d832ea119b3c35673f", "k8s"]
+    archive = subprocess.run(command, cwd=ROOT, capture_output=True)
+    if archive.returncode != 0:
+        pytest.skip("without the history")
+    directory = tmp_path_factory.mktemp("released")
+    subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
+    return directory / "k8s"
 
 
 def pod_of(workload):

@@ -13,7 +13,7 @@ RESTORE = {"app.kubernetes.io/name": "balsa", "app.kubernetes.io/component": "re
 ADDRESSES = {"client": "client_addr", "peer": "peer_addr", "http": "http_addr"}
 NODES_MAX = 9
 TOKEN_PATH = "/var/run/secrets/kubernetes.io/serviceaccount"
-ONLY_FOR_SERVE = {"SERVER_POD_NAME", "BALSA_VOLUME_CLAIM", "BALSA_TLS_SECRET"}
+ONLY_FOR_SERVE = {"SERVER_POD_NAME", "BALSA_VOLUME_CLAIM", "BALSA_TLS_SECRET", "BALSA_STATEFUL_SET"}
 IN_THE_IMAGE = {"/usr/local/share/balsa/modules/etcd.wasm"}
 
 
@@ -203,7 +203,10 @@ def check_probes(o, server):
     o.expect(seconds >= 300, f"startupProbe: {seconds} s are too few to read a long log")
     o.expect("lifecycle" not in container, "preStop is not needed")
     grace = server["spec"]["terminationGracePeriodSeconds"]
-    o.expect(grace == 60, f"a server has {grace} s to stop instead of 60")
+    o.expect(grace == 7 * 86400, f"a server may wait {grace} s for a majority instead of a week")
+    for name in ["startupProbe", "livenessProbe"]:
+        grace = container[name].get("terminationGracePeriodSeconds")
+        o.expect(grace == 60, f"{name}: a server that hangs is not killed after 60 s")
 
 
 def check_ports(o, server, toml):
@@ -268,7 +271,7 @@ def check_credentials(o, pod, secret):
 
 
 def check_role(o, server):
-    """The servers may create their Secrets, and read no others."""
+    """The servers may create their Secrets, and read no others. They may delete only servers."""
     paths = [mount["mountPath"] for mount in container_of(server)["volumeMounts"]]
     o.expect(TOKEN_PATH in paths, "the servers have no token for Kubernetes' API")
     role, binding = o.get("Role", "balsa"), o.get("RoleBinding", "balsa")
@@ -282,6 +285,14 @@ def check_role(o, server):
     rights = [(rule["verbs"], rule.get("resourceNames")) for rule in rules]
     expected = [(["get"], [name, f"{name}-ca"]), (["create"], None)] if name else []
     o.expect(rights == expected, f"the rights for Secrets are not {expected}")
+    pods = [f"balsa-{ordinal}" for ordinal in range(NODES_MAX)]
+    for group, resource, verbs, names in [
+        ("apps", "statefulsets", ["get"], ["balsa"]),
+        ("", "pods", ["get", "delete"], pods),
+    ]:
+        rules = [rule for rule in role["rules"] if resource in rule["resources"]]
+        rights = [(rule["apiGroups"], rule["verbs"], rule.get("resourceNames")) for rule in rules]
+        o.expect(rights == [([group], verbs, names)], f"the rights for {resource} are not {verbs}")
 
 
 def check_certificate(o, certificate, server, toml):
@@ -308,7 +319,9 @@ def check_numbers(o, statefulset, toml):
     o.expect(spec["replicas"] == replicas, f"balsa.toml: replicas is not {spec['replicas']}")
     o.expect(spec["podManagementPolicy"] == "Parallel", "the first server would wait for others")
     rolling = spec["updateStrategy"].get("rollingUpdate", {})
-    o.expect(rolling.get("partition", 0) >= NODES_MAX, "Kubernetes restarts servers by itself")
+    o.expect(rolling.get("partition") == 0, "a new template does not reach all servers")
+    name = environment(spec["template"]).get("BALSA_STATEFUL_SET")
+    o.expect(name == statefulset["metadata"]["name"], "servers stop although a majority needs them")
     o.expect("maxUnavailable" not in rolling, "Kubernetes restarts several servers at once")
     resources = container_of(spec["template"])["resources"]
     request, limit = (resources[key]["memory"] for key in ["requests", "limits"])

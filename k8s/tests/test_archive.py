@@ -21,7 +21,7 @@ KEY = "--decrypt-with=/etc/balsa-restore/archive.key"
 def stages(request, tmp_path):
     """The objects while the servers run, and during a restore."""
     if request.param.startswith("helm"):
-        values = {"archive": ARCHIVE, "storage": {"className": "a"}, "rollout": {"enabled": True}}
+        values = {"archive": ARCHIVE, "storage": {"className": "a"}}
         values["serviceAccount"] = {"server": {"enabled": "account" in request.param}}
         render = request.getfixturevalue("render")
         return render(**values), render(**values, restore={"enabled": True})
@@ -41,7 +41,6 @@ def test_only_the_job_restores_and_has_the_key_while_no_server_runs(stages):
     assert "restore" not in json.dumps([it for it in running.values() if it["kind"] != "ConfigMap"])
     key = ("secretName", "balsa-restore")
     assert [name for name, it in restoring.items() if key in leaves(it)] == ["Job/balsa-restore"]
-    assert "Job/balsa-rollout" not in restoring
     stopped = running["StatefulSet/balsa"]["spec"] | {"replicas": 0}
     assert restoring["StatefulSet/balsa"]["spec"] == stopped
     assert "balsa-archive" not in json.dumps(running["Deployment/balsa-client"])
@@ -61,6 +60,7 @@ def test_the_job_prepares_the_volume_of_the_first_server(stages):
     assert has_labels(claim["metadata"]["labels"], SERVER)
     pod, server = pod_of(job), pod_of(servers)
     assert claims_of(pod) == {"/var/lib/balsa": "data-balsa-0"}
+    assert "terminationGracePeriodSeconds" not in pod["spec"]
     assert files_of(pod)[:-1] == files_of(server)
     assert pod["spec"]["volumes"][-1]["secret"]["defaultMode"] == 0o440
     for key in ["serviceAccountName", "securityContext"]:

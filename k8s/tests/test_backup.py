@@ -35,7 +35,7 @@ def test_the_newest_backups_are_kept_and_a_failed_one_deletes_nothing(tmp_path):
 
 def documented_overlay():
     section = (ROOT / "docs/operating/backups.md").read_text().split("### Every night")[1]
-    return re.search(r"kubectl apply -k k8s/(\S+)", section)[1]
+    return re.search(r"kubectl apply .*-k k8s/(\S+)", section)[1]
 
 
 def mounted(overlay, secrets):

@@ -73,20 +73,9 @@ def modules_of(objects):
     return {each["name"]: base64.b64decode(files[each["path"]]) for each in sections}
 
 
-@pytest.mark.parametrize("rollout", [False, True])
-def test_the_defaults_equal_the_manifests(render, rollout):
-    release = render(rollout={"enabled": rollout})
+def test_the_defaults_equal_the_manifests(render):
+    release = render()
     base = by_name(rendered("base"))
-    if rollout:
-        base |= by_name(rendered("overlays/rollout"))
-        # Helm starts and deletes the Job as a hook, and keeps one that has failed.
-        del base["Job/balsa-rollout"]["spec"]["ttlSecondsAfterFinished"]
-        for objects in [release, base]:
-            job = objects["Job/balsa-rollout"]
-            del job["metadata"]["annotations"], job["spec"]["backoffLimit"]
-            del job["spec"]["template"]["spec"]["restartPolicy"]
-            scripts = objects["ConfigMap/balsa-rollout"]["data"]
-            scripts.update({name: text.strip() for name, text in scripts.items()})
     for each in release.values():
         assert each["metadata"].pop("namespace") == "here"
         for label in HELM_LABELS:
@@ -208,8 +197,7 @@ def test_a_target_changes_only_the_configmap_and_finds_its_secret(render):
 
 
 def test_members_can_be_fewer_than_pods(render):
-    objects = render(replicas=5, members=3, rollout={"enabled": True})
-    assert "Job/balsa-rollout" not in objects
+    objects = render(replicas=5, members=3)
     assert objects["StatefulSet/balsa"]["spec"]["replicas"] == 5
     assert toml_of(objects)["cluster"]["replicas"] == 3
 
@@ -223,14 +211,14 @@ def leaves(value, key=None):
 
 
 def test_another_release_shares_no_name_selector_or_address(render):
-    objects = render(release="shop", rollout={"enabled": True})
+    objects = render(release="shop")
     assert toml_of(objects, "shop-balsa")["cluster"]["name"] == "shop-balsa"
     assert container_of(objects["StatefulSet/shop-balsa"]["spec"]["template"]).pop("name")
     named = [it for it in leaves(objects) if it != ("value", "/etc/balsa")]
     shared = {key for key, text in named if "balsa" in text.replace("shop-balsa", "")}
     assert shared == {
         *("app.kubernetes.io/part-of", "helm.sh/chart", "kubectl.kubernetes.io/default-container"),
-        *("audience", "balsa.toml", "image", "mountPath", "lib.sh", "rollout.sh"),
+        *("audience", "balsa.toml", "image", "mountPath"),
     }
 
 
@@ -249,7 +237,6 @@ def test_values_reach_the_objects(render):
         "extraVolumes": [{"name": "more", "secret": {"secretName": "more"}}],
         "client": {"extraEnv": [{"name": "B", "value": "2"}]},
         "networkPolicy": {"from": [{"ipBlock": {"cidr": "10.0.0.0/8"}}]},
-        "partition": 0,
         "podAnnotations": {"a": "true"},
         "podLabels": {"b": "1"},
         "podSecurityContext": {"runAsUser": 1000660000},
@@ -277,19 +264,19 @@ def test_values_reach_the_objects(render):
 
 
 def pods_of(objects):
-    names = ["StatefulSet/balsa", "Deployment/balsa-client", "Job/balsa-rollout"]
+    names = ["StatefulSet/balsa", "Deployment/balsa-client"]
     return [objects[name]["spec"]["template"] for name in names]
 
 
 def test_common_labels_reach_all_objects_and_pods_but_no_selector(render):
-    objects = render(commonLabels={"team": "1"}, rollout={"enabled": True})
+    objects = render(commonLabels={"team": "1"})
     for each in [*objects.values(), *pods_of(objects)]:
         assert each["metadata"]["labels"].pop("team") == "1"
-    assert objects == render(rollout={"enabled": True})
+    assert objects == render()
 
 
 def test_openshift_assigns_the_users_of_all_pods(render):
-    for pod in pods_of(render(openshift=True, rollout={"enabled": True})):
+    for pod in pods_of(render(openshift=True)):
         keys = pod["spec"]["securityContext"].keys() - {"fsGroupChangePolicy"}
         assert keys == {"runAsNonRoot", "seccompProfile"}
 
@@ -301,7 +288,7 @@ def test_with_ipv6_all_ports_listen_on_it(render):
 
 
 def test_values_that_an_older_chart_has_stored_lack_the_newer_keys(render):
-    newer = ["rollout", "serviceAccount", "commonLabels", "ipv6", "openshift", "archive", "restore"]
+    newer = ["serviceAccount", "commonLabels", "ipv6", "openshift", "archive", "restore"]
     newer += ["volumeIdentity"]
     assert render(**dict.fromkeys(newer)) == render(serviceAccount={"server": None}) == render()
 
@@ -317,7 +304,6 @@ MISTAKES = {
     "archive.url is missing": {"archive": {"encryptTo": ["age1a"]}},
     "has a private key": {"archive": {"url": "s3://a", "encryptTo": ["AGE-SECRET-KEY-1A"]}},
     "serviceAccount.server.enabled": {"serviceAccount": {"server": {"annotations": {"a": ""}}}},
-    "leave partition at 9": {"rollout": {"enabled": True}, "partition": 0},
     "the chart sets app.kubernetes.io/name": {"commonLabels": {"app.kubernetes.io/name": "a"}},
     "replicaCount": {"replicaCount": 3},
     "replicas": {"replicas": 10},
@@ -356,14 +342,6 @@ def test_binary_values_are_refused_because_helm_would_damage_them(helm, chart, k
     # Helm 3.17 refuses this file before the chart sees it.
     assert ran.returncode == 1
     assert message in ran.stderr or "control characters" in ran.stderr
-
-
-def test_the_hook_for_argo_cd_runs_beside_an_unready_server_and_ends(render):
-    for objects in [render(rollout={"enabled": True}), by_name(rendered("overlays/argocd"))]:
-        job = objects["Job/balsa-rollout"]
-        assert job["metadata"]["annotations"]["argocd.argoproj.io/hook"] == "Sync"
-        assert job["spec"]["backoffLimit"] <= 2
-        assert "ttlSecondsAfterFinished" not in job["spec"]
 
 
 def test_a_published_chart_names_the_published_images(helm, tmp_path, monkeypatch):

@@ -73,9 +73,9 @@ def upgrade(tmp_path):
         server.shutdown()
 
 
-def installed(*options):
+def installed(*options, chart=CHART):
     """The chart's objects, as Argo CD renders them."""
-    text = subprocess.check_output(["helm", "template", "balsa", CHART, *options], text=True)
+    text = subprocess.check_output(["helm", "template", "balsa", chart, *options], text=True)
     return list(yaml.load_all(text, yaml.CSafeLoader))
 
 
@@ -112,6 +112,22 @@ def test_without_the_statefulset_the_size_can_change(upgrade):
     assert ran.returncode == 0 and "storage: 16Gi" in ran.stdout, ran.stderr
 
 
+def test_one_upgrade_can_remove_servers(upgrade):
+    ran = upgrade(only(installed("--set=replicas=5"), "StatefulSet", "ConfigMap"))
+    assert ran.returncode == 0, ran.stderr
+
+
+@pytest.mark.parametrize("options", [[], ["--set=rollout.enabled=true"]])
+def test_the_stored_values_of_the_last_release_roll_out(released, tmp_path, options):
+    # With --reuse-values, the defaults that Helm has stored replace those of the new chart.
+    chart = shutil.copytree(CHART, tmp_path / "balsa")
+    shutil.copy(released / "helm/balsa/values.yaml", chart)
+    objects = installed(*options, chart=chart)
+    [servers] = only(objects, "StatefulSet")
+    assert servers["spec"]["updateStrategy"]["rollingUpdate"] == {"partition": 0}
+    assert objects == installed()
+
+
 def step_in_argo_cd(each):
     """The phase and the wave. Argo CD reads Helm's annotations where its own are missing."""
     said = annotations(each)
@@ -120,6 +136,5 @@ def step_in_argo_cd(each):
 
 
 def test_argo_cd_gets_one_phase_and_one_wave():
-    objects = installed("--set=rollout.enabled=true")
-    assert only(objects, "Job")
+    objects = installed()
     assert {step_in_argo_cd(each) for each in objects} == {("Sync", "0")}

@@ -10,12 +10,10 @@ from references import CLIENT, SERVER, problems
 
 # Overlays without a cluster of their own, and those that have the objects that they refer to.
 BESIDE = {
-    "overlays/argocd": ["base"],
     "overlays/cert-manager": ["base"],
     "overlays/monitoring": ["base"],
     "overlays/nightly-backup": ["base"],
     "overlays/restore": ["overlays/nightly-backup", "base"],
-    "overlays/rollout": ["base"],
     "restore": ["base"],
 }
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
@@ -161,7 +159,8 @@ TOML = "ConfigMap balsa data balsa.toml"
 MISTAKES = [
     (f"{SPEC} replicas", 5),
     (f"{SPEC} serviceName", "balsa"),
-    (f"{SPEC} updateStrategy rollingUpdate partition", 0),
+    (f"{SPEC} updateStrategy rollingUpdate partition", 9),
+    (f"{SPEC} updateStrategy rollingUpdate partition", None),
     (f"{SPEC} updateStrategy rollingUpdate maxUnavailable", 1),
     (f"{SPEC} podManagementPolicy", "OrderedReady"),
     (f"{SPEC} template metadata labels", CLIENT),
@@ -173,7 +172,12 @@ MISTAKES = [
     (f"{POD} automountServiceAccountToken", True),
     (f"{POD} serviceAccountName", "default"),
     (f"{POD} topologySpreadConstraints 0 labelSelector matchLabels", CLIENT),
-    (f"{POD} terminationGracePeriodSeconds", 30),
+    (f"{POD} terminationGracePeriodSeconds", 60),
+    (f"{CONTAINER} startupProbe terminationGracePeriodSeconds", None),
+    (f"{CONTAINER} livenessProbe terminationGracePeriodSeconds", None),
+    (f"{CONTAINER} env 6 value", "other"),
+    ("Role balsa rules 3 apiGroups", [""]),
+    ("Role balsa rules 4 resourceNames", None),
     (f"{CONTAINER} volumeMounts 1 subPath", "balsa.toml"),
     (f"{CONTAINER} volumeMounts 1 mountPath", "/etc/other"),
     (f"{CONTAINER} readinessProbe httpGet port", "client"),

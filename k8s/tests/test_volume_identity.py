@@ -43,8 +43,8 @@ def test_each_server_names_its_claim_and_may_only_get_it(objects):
 
     claims = [f"{template['metadata']['name']}-balsa-{ordinal}" for ordinal in range(9)]
     rule = {"apiGroups": [""], "resources": ["persistentvolumeclaims"], "verbs": ["get"]}
-    others = [each for each in role["rules"] if each["resources"] != ["secrets"]]
-    assert others == [rule | {"resourceNames": claims}]
+    rules = [each for each in role["rules"] if "persistentvolumeclaims" in each["resources"]]
+    assert rules == [rule | {"resourceNames": claims}]
     assert binding["roleRef"]["name"] == role["metadata"]["name"]
     account = pod_of(servers)["spec"]["serviceAccountName"]
     assert {"kind": "ServiceAccount", "name": account} in binding["subjects"]
@@ -74,6 +74,8 @@ def test_a_release_that_opts_out_needs_no_role_and_can_still_verify_tokens(rende
     assert [name for name in objects if name.startswith("Role")] == []
     assert token_mounts(objects["StatefulSet/balsa"]) == ["api-token"]
     assert "BALSA_VOLUME_CLAIM" not in json.dumps(objects)
+    # Waiting for a majority needs no Role.
+    assert environment(pod_of(objects["StatefulSet/balsa"]))["BALSA_STATEFUL_SET"] == "balsa"
 
 
 def test_a_release_without_volume_identity_may_read_no_claim(render):

@@ -11,15 +11,10 @@ misconfigurations:
   - id: KSV-0125
     paths: ["overlays-kind.yaml"]
     statement: The registry for kind is on this machine; trivy trusts only those of large clouds.
-  - id: KSV-0125
-    paths: ["overlays-rollout.yaml", "overlays-argocd.yaml"]
-    statement: Kubernetes' own image of kubectl has no shell.
   - id: KSV-0048
-    paths: ["overlays-rollout.yaml", "overlays-argocd.yaml"]
-    statement: The Job restarts the servers. Its Role names them.
-  - id: KSV-0053
-    paths: ["overlays-rollout.yaml", "overlays-argocd.yaml"]
-    statement: The Job runs `balsa status` in the servers.
+    paths: ["*.yaml"]
+    statement: >-
+      The servers delete their own outdated pods. references.py checks that the Role names them.
   - id: KSV-0036
     paths: ["*.yaml"]
     statement: >-

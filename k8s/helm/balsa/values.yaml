@@ -19,21 +19,13 @@ files: {}
 
 # --- Nodes ----------------------------------------------------------------------------------------
 
-# Number of pods, 1 to 9; use an odd one.
+# Number of nodes, 1 to 9; use an odd one. Change it to add or remove nodes.
 replicas: 3
-# Number of Raft members; 0 means `replicas`. To remove nodes, lower this first.
+# Number of Raft members; 0 means `replicas`. Without a Role (see volumeIdentity), the nodes cannot
+# see that pods are being removed, so lower this before you lower `replicas`.
 members: 0
 
-# When the image or another setting of the pods changes, only nodes with this ordinal or a higher
-# one restart: by default none. With 0, Kubernetes restarts all in turn, even while one is down.
-partition: 9
-
-# After each upgrade, a Job restarts outdated nodes one at a time, while the others are healthy.
-rollout:
-  enabled: false
-  # Any image with kubectl and the tools of busybox.
-  image: docker.io/alpine/kubectl:1.34.1
-
+# When the image or another setting of the pods changes, the nodes restart one at a time.
 image:
   repository: balsa
   # Default: the chart's appVersion. It can end with @sha256:DIGEST.
@@ -56,7 +48,8 @@ storage:
 # snapshot (docs/operating/snapshots.md).
 #
 # This and `tls.provision` need a Role. If you may not create Roles, set both to false, and create
-# the Secret yourself (docs/operating/helm.md#tls).
+# the Secret yourself (docs/operating/helm.md#tls). Without a Role, the nodes also cannot delete an
+# unready pod that needs new settings, so you must delete that pod yourself.
 volumeIdentity:
   enabled: true
 

@@ -7,7 +7,7 @@ resources:
   # Or ../production, or an overlay of your own.
   - ../../base
 
-# With a hash in its name, so that rollout.sh sees a change.
+# With a hash in its name, so that a changed setting restarts the servers.
 configMapGenerator:
   - name: balsa-archive
     envs: [settings.env]

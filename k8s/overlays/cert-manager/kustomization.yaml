@@ -2,13 +2,13 @@
 # base or another overlay, in the same namespace. Otherwise a server creates that Secret, and the
 # servers and clients lose contact for a while when cert-manager replaces the CA.
 #
-#   kubectl apply -k k8s/overlays/cert-manager
+#   kubectl apply --server-side --force-conflicts -k k8s/overlays/cert-manager
 #   kubectl wait --for=condition=Ready certificate/balsa
 #
 # The certificate contains the namespace `default`. For another one:
 #
 #   kubectl kustomize k8s/overlays/cert-manager | sed 's/\.default/.shop/' |
-#       kubectl apply --namespace shop --filename -
+#       kubectl apply --server-side --force-conflicts --namespace shop --filename -
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 

@@ -1,4 +1,5 @@
-# etcd's API at balsa:6000, instead of the key/value store: kubectl apply -k k8s/overlays/etcd
+# etcd's API at balsa:6000, instead of the key/value store:
+# kubectl apply --server-side --force-conflicts -k k8s/overlays/etcd
 #
 # For programs in this cluster. The cluster's own etcd cannot be a StatefulSet
 # (docs/operating/etcd.md). A new cluster is closed, so etcd's clients need a credential and an

@@ -1,6 +1,6 @@
 # Metrics, alerts and a dashboard for the Prometheus operator and Grafana, as installed by
 # kube-prometheus-stack. Apply it beside the base or another overlay, in the same namespace:
-# kubectl apply -k k8s/overlays/monitoring
+# kubectl apply --server-side --force-conflicts -k k8s/overlays/monitoring
 #
 # By default, kube-prometheus-stack selects objects by the label `release`, with the name of its
 # Helm release. An overlay can add it:

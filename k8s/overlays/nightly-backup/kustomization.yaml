@@ -1,5 +1,9 @@
 # A backup each night, by a job that never gets the servers' private key. Apply it beside the base
-# or another overlay, in the same namespace: kubectl apply -k k8s/overlays/nightly-backup
+# or another overlay, in the same namespace:
+# kubectl apply --server-side --force-conflicts -k k8s/overlays/nightly-backup
+#
+# Deleting all of these objects would delete the backups. This command keeps the backups:
+# kubectl delete -k k8s/overlays/nightly-backup --selector '!balsa/data'
 #
 # The job needs this access rule in balsa.toml (docs/operating/backups.md#every-night):
 #

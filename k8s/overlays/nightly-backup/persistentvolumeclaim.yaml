@@ -7,6 +7,12 @@ metadata:
     app.kubernetes.io/name: balsa
     # Not `server`, so that deleting the servers' volumes does not include this one.
     app.kubernetes.io/component: backup
+    # With --selector '!balsa/data', `kubectl delete -k` keeps this claim.
+    balsa/data: "true"
+  annotations:
+    # Argo CD and Flux delete what leaves the manifests, unless it has these annotations.
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 spec:
   accessModes: [ReadWriteOnce]
   resources:

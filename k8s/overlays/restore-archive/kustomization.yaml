@@ -20,14 +20,6 @@ patches:
       apiVersion: v1
       kind: Pod
       metadata: {name: balsa-restore}
-  # The restored volume must outlast this overlay.
-  - target: {kind: PersistentVolumeClaim, name: data-balsa-0}
-    patch: |-
-      - op: add
-        path: /metadata/annotations
-        value:
-          argocd.argoproj.io/sync-options: Prune=false,Delete=false
-          kustomize.toolkit.fluxcd.io/prune: disabled
 
 # The Job and the volume follow the servers, whichever overlay has changed those.
 replacements:

@@ -1,4 +1,5 @@
-# Restores the newest backup of k8s/overlays/nightly-backup: kubectl apply -k k8s/overlays/restore
+# Restores the newest backup of k8s/overlays/nightly-backup:
+# kubectl apply --server-side --force-conflicts -k k8s/overlays/restore
 #
 # For an older one, replace `latest` with its name, which is in the log of its job.
 apiVersion: kustomize.config.k8s.io/v1beta1

@@ -40,7 +40,7 @@ of balsa.toml, and otherwise the number of one in modules.d.
       "docs/operating/helm.md#large-modules") }}
   {{- end }}
 
-  {{- /* `kubectl apply` copies each ConfigMap into an annotation of 256 KiB. */}}
+  {{- /* A client-side apply copies each ConfigMap into an annotation of 256 KiB. */}}
   {{- $map := 0 }}
   {{- range $name := prepend (keys $modules | sortAlpha) "kvstore-wasm" | uniq }}
     {{- with get $modules $name }}

@@ -24,3 +24,8 @@
   {{- $isOn := ne (toString .Values.tls.provision) "false" }}
   {{- if and $isOn (not .Values.tls.secretName) }}true{{ end }}
 {{- end }}
+
+{{/* Not empty if servers have a Role, with which they also read their StatefulSet and pods. */}}
+{{- define "balsa.hasRole" }}
+  {{- or (include "balsa.hasVolumeIdentity" .) (include "balsa.provisions" .) }}
+{{- end }}

@@ -26,11 +26,8 @@ metadata:
   namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "balsa.labels" $ | nindent 4 }}
-  {{- if gt (list $contents $files | toJson | len) (mul 250 1024) }}
   annotations:
-    # Too large for a client-side apply.
     argocd.argoproj.io/sync-options: ServerSideApply=true
-  {{- end }}
 {{- with $contents.data }}
 data:
   {{- toYaml . | nindent 2 }}

@@ -1,5 +1,5 @@
 {{- /* k8s/base/rbac.yaml explains these settings. */}}
-{{- if or (include "balsa.hasVolumeIdentity" .) (include "balsa.provisions" .) }}
+{{- if include "balsa.hasRole" . }}
 {{- $name := include "balsa.name" . }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -27,6 +27,17 @@ rules:
     resources: [secrets]
     verbs: [create]
   {{- end }}
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [get]
+    resourceNames: [{{ $name }}]
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [get, delete]
+    resourceNames:
+      {{- range until 9 }}
+      - {{ $name }}-{{ . }}
+      {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -26,6 +26,8 @@
 {{- $_ = set $pod.spec "volumes" (concat (list $data) $pod.spec.volumes (list $key)) }}
 {{- $_ = set $pod.spec "containers" (list $container) }}
 {{- $_ = set $pod.spec "restartPolicy" "Never" }}
+{{- /* Only a server needs days to stop. */}}
+{{- $_ = unset $pod.spec "terminationGracePeriodSeconds" }}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -46,6 +48,7 @@ metadata:
     {{- include "balsa.labels" . | nindent 4 }}
     app.kubernetes.io/name: {{ $name }}
     app.kubernetes.io/component: server
+    balsa/data: "true"
   annotations:
     # The restored volume must outlast restore.enabled.
     helm.sh/resource-policy: keep

@@ -10,7 +10,6 @@
     {{- $mountsToken = false }}
   {{- end }}
 {{- end }}
-{{- include "balsa.checkScaleDown" . }}
 {{- include "balsa.checkVolumeSize" . }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -28,7 +27,7 @@ spec:
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
-      partition: {{ .Values.partition }}
+      partition: 0
   revisionHistoryLimit: 3
   selector:
     matchLabels:
@@ -51,7 +50,7 @@ spec:
       serviceAccountName: {{ $name }}{{ if ((.Values.serviceAccount).server).enabled }}-server{{ end }}
       automountServiceAccountToken: {{ .Values.automountServiceAccountToken }}
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 604800
       {{- include "balsa.pod" (list . "") | nindent 6 }}
       {{- with .Values.affinity }}
       affinity: {{- toYaml . | nindent 8 }}
@@ -102,6 +101,8 @@ spec:
             - name: BALSA_TLS_SECRET
               value: {{ include "balsa.secretName" . }}
             {{- end }}
+            - name: BALSA_STATEFUL_SET
+              value: {{ $name }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -125,6 +126,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 300
+            terminationGracePeriodSeconds: 60
           livenessProbe:
             httpGet:
               path: /livez
@@ -132,6 +134,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
+            terminationGracePeriodSeconds: 60
           readinessProbe:
             httpGet:
               path: /readyz

@@ -1,1 +1,0 @@
-../../../kind/rollout.sh
