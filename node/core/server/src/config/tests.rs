@@ -472,7 +472,7 @@ fn the_examples_of_the_documents_and_the_shipped_files_are_accepted() {
             Some((name.to_owned(), pair[1].strip_prefix("value: ")?.trim_matches('"').to_owned()))
         }));
     }
-    assert_eq!(env.len(), 7, "{env:?}");
+    assert_eq!(env.len(), 8, "{env:?}");
     let expected = "balsa-2.balsa-headless.somewhere.svc.cluster.local.:6001";
     assert_eq!(peer("k8s/base/balsa.toml", env), expected);
 }
