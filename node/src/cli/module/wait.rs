@@ -8,7 +8,7 @@ use balsa_protocol::command::Activation;
 use balsa_protocol::ids::ModuleHash;
 
 use crate::common::push::{is_refused, report_outcome};
-use crate::common::{Error, Exit, Session, code};
+use crate::common::{Error, Exit, Session, TIMEOUT, code};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Without `--timeout`, for all but the review.
@@ -34,7 +34,7 @@ enum Progress<'a> {
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
     let wasm = code::read(&args.file, session.terminal)?;
     let (name, hash) = (code::inspect(&args.file, &wasm)?.metadata.name, ModuleHash::of(&wasm));
-    let (client, timeout) = (session.observer().await?, session.global.timeout);
+    let (client, timeout) = (session.operator(TIMEOUT).await?, session.global.timeout);
     let is_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
     let files_delay = if is_pod { KUBELET_DELAY } else { FILES_DELAY };
 
