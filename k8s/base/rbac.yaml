@@ -35,6 +35,11 @@ rules:
     resources: [statefulsets]
     verbs: [get]
     resourceNames: [balsa]
+  # Kubernetes deletes a namespace's pods before their StatefulSet. So a server asks whether its own
+  # namespace is being deleted, and then waits for no other server.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get]
   # A rolling update waits for a pod that is not ready, even if the new template is that pod's fix.
   # So a server deletes such a pod, which then returns with the new template.
   - apiGroups: [""]

@@ -288,6 +288,7 @@ def check_role(o, server):
     pods = [f"balsa-{ordinal}" for ordinal in range(NODES_MAX)]
     for group, resource, verbs, names in [
         ("apps", "statefulsets", ["get"], ["balsa"]),
+        ("", "namespaces", ["get"], None),
         ("", "pods", ["get", "delete"], pods),
     ]:
         rules = [rule for rule in role["rules"] if resource in rule["resources"]]

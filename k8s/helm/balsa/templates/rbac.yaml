@@ -32,6 +32,9 @@ rules:
     verbs: [get]
     resourceNames: [{{ $name }}]
   - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get]
+  - apiGroups: [""]
     resources: [pods]
     verbs: [get, delete]
     resourceNames:

@@ -26,7 +26,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) fn of_pod() -> Option<Claim> {
     let name = env::var(VARIABLE).ok().filter(|name| !name.is_empty())?;
     let claim = Namespace::of_pod(ATTEMPT_TIMEOUT)
-        .and_then(|namespace| read(RETRY_FOR, || namespace.get(Kind::CLAIM, &name)));
+        .and_then(|namespace| read(RETRY_FOR, || Ok(namespace.get(Kind::CLAIM, &name)?)));
 
     if let Err(why) = &claim {
         tracing::warn!(

@@ -34,6 +34,20 @@ impl Kind {
     const STATEFUL_SET: Self = Self("apis/apps/v1", "statefulsets");
 }
 
+/// Why a request has failed.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    message: String,
+    /// Whether the API has answered that the pod may not ask.
+    is_denied: bool,
+}
+
+impl From<Failure> for String {
+    fn from(failure: Failure) -> Self {
+        failure.message
+    }
+}
+
 /// The objects in the pod's namespace.
 pub(crate) struct Namespace {
     client: Client,
@@ -81,30 +95,42 @@ impl Namespace {
     }
 
     /// `None` if there is no such object.
-    pub(crate) fn get(&self, kind: Kind, name: &str) -> Result<Option<Value>, String> {
-        self.send(Method::GET, kind, &format!("/{name}"), None)
+    pub(crate) fn get(&self, kind: Kind, name: &str) -> Result<Option<Value>, Failure> {
+        self.send(Method::GET, &format!("{}/{name}", self.path(kind)), None)
+    }
+
+    /// Whether the namespace itself is being deleted.
+    fn is_deleted(&self) -> Result<bool, Failure> {
+        let object = self.send(Method::GET, &format!("api/v1/namespaces/{}", self.name), None)?;
+        Ok(object.as_ref().is_none_or(is_deleted))
     }
 
     /// Creates an object, unless one with its name exists.
     fn create(&self, kind: Kind, object: &Value) -> Result<(), String> {
-        self.send(Method::POST, kind, "", Some(object)).map(drop)
+        self.send(Method::POST, &self.path(kind), Some(object))?;
+        Ok(())
     }
 
     /// Deletes an object, unless it is gone or a newer object has its name.
     fn delete(&self, kind: Kind, name: &str, uid: &str) -> Result<(), String> {
         let options = json!({ "preconditions": { "uid": uid } });
-        self.send(Method::DELETE, kind, &format!("/{name}"), Some(&options)).map(drop)
+        self.send(Method::DELETE, &format!("{}/{name}", self.path(kind)), Some(&options))?;
+        Ok(())
+    }
+
+    fn path(&self, Kind(group, kind): Kind) -> String {
+        format!("{group}/namespaces/{}/{kind}", self.name)
     }
 
     fn send(
         &self,
         method: Method,
-        Kind(group, kind): Kind,
-        rest: &str,
+        path: &str,
         body: Option<&Value>,
-    ) -> Result<Option<Value>, String> {
-        let url = format!("{}/{group}/namespaces/{}/{kind}{rest}", self.server, self.name);
-        let failed = |why: &str| format!("{method} {url}: {why}");
+    ) -> Result<Option<Value>, Failure> {
+        let url = format!("{}/{path}", self.server);
+        let failed =
+            |why: &str, is_denied| Failure { message: format!("{method} {url}: {why}"), is_denied };
         let mut request = self.client.request(method.clone(), &url).bearer_auth(&self.token);
         if let Some(json) = body {
             request = request.header("content-type", "application/json").body(json.to_string());
@@ -116,14 +142,22 @@ impl Namespace {
             let body = http_client::body(response, ANSWER_BYTES_MAX).await;
             Ok((status, body.map_err(http_client::cause)?.ok_or("the answer is too large")?))
         });
-        let (status, body) = answered.map_err(|why| failed(&why))?;
+        let (status, body) = answered.map_err(|why| failed(&why, false))?;
 
         let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
         match status {
             status if status.is_success() => Ok(Some(answer)),
             status if status == 404 && method != Method::POST => Ok(None),
             status if status == 409 && method != Method::GET => Ok(None),
-            status => Err(failed(answer["message"].as_str().unwrap_or(status.as_str()))),
+            status => {
+                let why = answer["message"].as_str().unwrap_or(status.as_str());
+                Err(failed(why, status == 401 || status == 403))
+            }
         }
     }
+}
+
+/// Whether Kubernetes has begun to delete `object`.
+fn is_deleted(object: &Value) -> bool {
+    object["metadata"]["deletionTimestamp"].is_string()
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::stateful_set::wanted_pods;
-use super::{Kind, Namespace};
+use super::{Kind, Namespace, is_deleted};
 use crate::config::REPLICAS_MAX;
 
 /// During an election or a short restart, pods are unready for less time.
@@ -35,7 +35,7 @@ impl Pod {
             uid: metadata["uid"].as_str().unwrap_or_default().to_owned(),
             is_updated: metadata["labels"]["controller-revision-hash"] == *revision,
             is_ready: conditions.any(|it| it["type"] == "Ready" && it["status"] == "True"),
-            is_deleted: metadata["deletionTimestamp"].is_string(),
+            is_deleted: is_deleted(object),
         }
     }
 }

@@ -10,7 +10,7 @@ use balsa_consensus::fatal::Fatal;
 use serde_json::Value;
 
 use super::rollout::Rollout;
-use super::{Kind, Namespace};
+use super::{Failure, Kind, Namespace, is_deleted};
 
 /// The environment variable with the name of the StatefulSet.
 const VARIABLE: &str = "BALSA_STATEFUL_SET";
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct StatefulSet {
     name: String,
-    /// 0 if it is deleted or cannot be read.
+    /// 0 if the StatefulSet or its namespace is deleted, or if the pod may not read them.
     replicas: AtomicU32,
 }
 
@@ -64,27 +64,59 @@ impl StatefulSet {
         Some(self.replicas.load(Ordering::Relaxed)).filter(|count| *count > 0)
     }
 
-    /// Updates [`Self::replicas`] now. Blocks for up to [`TIMEOUT`].
+    /// Updates [`Self::replicas`] now. Each of its two requests blocks for up to [`TIMEOUT`].
     pub(crate) fn refresh(&self) {
         // The thread of `follow` reports errors.
         let _ = self.read();
     }
 
-    /// The object is null if the StatefulSet does not exist.
+    /// The object is null if the StatefulSet does not exist, or its namespace is deleted.
     fn read(&self) -> Result<(Namespace, Value), String> {
-        let read = Namespace::of_pod(TIMEOUT).and_then(|api| {
-            let object = api.get(Kind::STATEFUL_SET, &self.name)?.unwrap_or_default();
-            Ok((api, object))
+        let api = Namespace::of_pod(TIMEOUT)?;
+        let object = api.is_deleted().and_then(|is_deleted| match is_deleted {
+            // Kubernetes deletes a namespace's pods first, and its StatefulSets only after them.
+            true => Ok(Value::Null),
+            false => api.get(Kind::STATEFUL_SET, &self.name).map(Option::unwrap_or_default),
         });
-        let replicas = read.as_ref().map_or(0, |(_, object)| wanted_pods(object));
+        self.note(object.as_ref());
+        Ok((api, object?))
+    }
+
+    fn note(&self, answer: Result<&Value, &Failure>) {
+        let replicas = match answer {
+            Ok(object) => wanted_pods(object),
+            // Deleting the manifests also deletes the Role.
+            Err(failure) if failure.is_denied => 0,
+            // An outage of the API must not release a node that the majority needs.
+            Err(_) => return,
+        };
         self.replicas.store(replicas, Ordering::Relaxed);
-        read
     }
 }
 
 /// How many pods a StatefulSet wants.
 pub(super) fn wanted_pods(set: &Value) -> u32 {
-    let is_deleted = set["metadata"]["deletionTimestamp"].is_string();
-    let replicas = set["spec"]["replicas"].as_u64().filter(|_| !is_deleted);
+    let replicas = set["spec"]["replicas"].as_u64().filter(|_| !is_deleted(set));
     replicas.and_then(|count| count.try_into().ok()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_number_of_pods_outlasts_an_outage_of_the_api_but_not_a_deletion() {
+        let set = StatefulSet { name: "balsa".into(), replicas: AtomicU32::new(0) };
+        let object = json!({"spec": {"replicas": 3}});
+        let failure = |is_denied| Failure { message: String::new(), is_denied };
+        for (answer, replicas) in
+            [(Err(failure(false)), Some(3)), (Err(failure(true)), None), (Ok(Value::Null), None)]
+        {
+            set.note(Ok(&object));
+            set.note(answer.as_ref());
+            assert_eq!(set.replicas(), replicas, "{answer:?}");
+        }
+    }
 }
