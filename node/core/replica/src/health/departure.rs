@@ -55,8 +55,8 @@ struct Situation {
     others: Vec<Voter>,
     /// Whether some nodes are known to be wanted after this stop.
     goes_on: bool,
-    /// Whether the leader is about to remove this node.
-    is_surplus: bool,
+    /// The names of the voters whose removal by the leader this node awaits.
+    surplus: BTreeSet<String>,
 }
 
 impl Situation {
@@ -64,10 +64,13 @@ impl Situation {
     fn turn(&self) -> Result<Turn, String> {
         let own_sets = || self.voter_sets.iter().filter(|set| set.contains(&self.own));
         // If this node went first, the remaining voters might lack the majority to remove it.
-        if self.is_surplus && own_sets().next().is_some() {
-            return Err("the leader has removed it; to call that off, scale up again \
-                        (docs/operating/kubernetes.md#scale)"
-                .into());
+        // And this node cannot count on voters that are about to be removed.
+        if !self.surplus.is_empty() && own_sets().next().is_some() {
+            return Err(format!(
+                "the leader has removed {}; to call that off, scale up again \
+                 (docs/operating/kubernetes.md#scale)",
+                Vec::from_iter(self.surplus.clone()).join(", ")
+            ));
         }
         if own_sets().all(|set| set.len() < VOTERS_MIN) {
             return Ok(Turn::Alone);
@@ -99,6 +102,8 @@ pub(crate) struct Departure {
     lifecycle: Arc<Lifecycle>,
     peers: Arc<PeerStatus>,
     fitness: Arc<Fitness>,
+    /// The names that nodes may have, by ordinal.
+    names: Vec<String>,
     intent: Mutex<Intent>,
     waiting: Mutex<Option<String>>,
 }
@@ -110,6 +115,7 @@ impl Departure {
             lifecycle: base.lifecycle.clone(),
             peers: peers.clone(),
             fitness: fitness.clone(),
+            names: base.volume.config().cluster.names.clone(),
             intent: Mutex::new(Intent::Stays),
             waiting: Mutex::default(),
         })
@@ -173,15 +179,19 @@ impl Departure {
                 intent: view.map(|view| view.causes.departure()),
             }
         });
-        let is_pinned = membership.get_node(&own).is_some_and(|member| member.pinned);
-        let is_beyond = replicas.is_some_and(|count| self.cluster.identity().ordinal >= count);
+        let beyond = replicas.and_then(|count| self.names.get(count as usize..)).unwrap_or(&[]);
+        // A node that is not ready may need its restart before the leader can remove other voters.
+        let is_ready = self.fitness.readiness().is_ready();
+        let surplus = self.cluster.voters().into_iter().filter(|(id, member)| {
+            beyond.contains(&member.name) && !member.pinned && (is_ready || *id == own)
+        });
 
         Situation {
             own,
             voter_sets: membership.membership().get_joint_config().clone(),
             others: others.collect(),
             goes_on: replicas.is_some(),
-            is_surplus: is_beyond && !is_pinned,
+            surplus: surplus.map(|(_, member)| member.name).collect(),
         }
     }
 
@@ -217,7 +227,7 @@ mod tests {
             voter_sets: vec![(0..=others.len() as u64).map(NodeId).collect()],
             others: (1..).zip(others.chars()).map(voter).collect(),
             goes_on: true,
-            is_surplus: false,
+            surplus: BTreeSet::new(),
         }
     }
 
@@ -247,11 +257,15 @@ mod tests {
     }
 
     #[test]
-    fn a_surplus_node_votes_until_it_is_removed() {
-        let surplus = |others| Situation { is_surplus: true, ..situation(others) };
-        assert!(surplus("rrrr").turn().is_err() && surplus("r").turn().is_err());
+    fn no_voter_stops_until_the_surplus_voters_are_removed() {
+        let shrinking =
+            |id, others| Situation { surplus: [format!("balsa-{id}")].into(), ..situation(others) };
+        for (id, others) in [(0, "rrrr"), (0, "r"), (4, "drww")] {
+            let until = shrinking(id, others).turn().unwrap_err();
+            assert!(until.contains(&format!("has removed balsa-{id};")), "{until}");
+        }
 
-        let removed = Situation { voter_sets: vec![[NodeId(1)].into()], ..surplus("r") };
+        let removed = Situation { voter_sets: vec![[NodeId(1)].into()], ..shrinking(1, "r") };
         assert_eq!(removed.turn(), Ok(Turn::Alone));
     }
 

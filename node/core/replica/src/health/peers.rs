@@ -73,6 +73,11 @@ impl PeerView {
         self.at.elapsed() < FRESH
     }
 
+    /// Whether a majority can count on the member: it takes part, and has not begun to stop.
+    pub(crate) fn stays(&self) -> bool {
+        self.status.takes_part() && self.causes.departure() != peer::Departure::Leaves
+    }
+
     /// Its wall clock now. This machine's own has no part in it: it may have been set since.
     pub(super) fn clock_at(&self, now: Instant) -> u64 {
         let since = now.saturating_duration_since(self.at).as_millis();

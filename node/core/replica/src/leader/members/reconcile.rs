@@ -86,7 +86,7 @@ impl Members {
             let view = self.view(membership, floor, Some(asked));
             let is_expected = |member: &MemberView| {
                 let said = self.peers.of(member.id);
-                let talks = said.is_some_and(|said| said.at >= asked && said.status.takes_part());
+                let talks = said.is_some_and(|said| said.at >= asked && said.stays());
                 talks && !(member.answers && member.caught_up)
             };
             if asked.elapsed() >= timeout || !view.members.iter().any(is_expected) {
@@ -110,7 +110,7 @@ impl Members {
         let one = |(id, member): (&NodeId, &Member)| {
             let own = *id == cluster.own_id();
             let said = self.peers.of(*id).filter(|said| said.is_fresh());
-            let answers = said.as_ref().is_some_and(|said| said.status.takes_part())
+            let answers = said.as_ref().is_some_and(|said| said.stays())
                 && asked
                     .is_none_or(|asked| ages.get(id).is_some_and(|age| *age <= asked.elapsed()));
             let index = matched.get(id).copied().flatten().map_or(0, |id| id.index());
