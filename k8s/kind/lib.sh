@@ -27,7 +27,7 @@ fail() { printf 'error: %s\n' "$*" >&2; exit 1; }
 # --- Options --------------------------------------------------------------------------------------
 
 # Not kubectl's current context, because the scripts delete things.
-context=${CONTEXT-kind-$cluster}
+context=kind-$cluster
 namespace=
 overlay=
 # For one step.

@@ -94,6 +94,16 @@ def test_other_clusters_need_an_overlay(run):
     assert "--overlay" in error(run("k8s/kind/go_statefulset.sh", "--context", "other"))
 
 
+def test_servers_are_not_deleted_if_fewer_would_return(run):
+    kubectl = """case "$*" in
+        *kustomize*) printf 'kind: StatefulSet\\n  replicas: 1\\n' ;;
+        *.spec.replicas*) echo 3 ;;
+    esac"""
+    ran = run("k8s/kind/go_statefulset.sh", kubectl=kubectl)
+    assert "there are 3 servers" in error(ran)
+    assert "deleting" not in ran.stdout
+
+
 @pytest.mark.parametrize("script", ["go_statefulset.sh", "go_pods.sh"])
 def test_manifests_are_applied_on_the_servers_side(run, tmp_path, script):
     assert run(f"k8s/kind/{script}", kubectl='cd; echo "$*" >>calls').returncode == 0
