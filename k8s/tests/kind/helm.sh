@@ -55,7 +55,7 @@ install_with_tls() {
         fail_with "$scratch/log" "balsa cert create fails"
     kubectl create secret generic shop-balsa-tls \
         --from-file "$tls/ca.crt,$tls/tls.crt,$tls/tls.key" >/dev/null
-    printf '%s\n' 'node.drain_wait_ms = 1000' '[tls]' 'clients = "required"' 'peers = "required"' \
+    printf '%s\n' 'node.drain_wait_ms = 4000' '[tls]' 'clients = "required"' 'peers = "required"' \
         >"$scratch/shop.toml"
     # With such a user as OpenShift assigns.
     install_release shop --set-file "config=$scratch/shop.toml" --set ipv6=true \

@@ -183,8 +183,7 @@ pub async fn serve(
     node.start_archiving(config.open_store);
 
     let ended = tokio::select! {
-        waits = stopping::is_due(&node, stateful_set, stops) => {
-            let wait = if waits { config.node.drain_wait } else { Duration::ZERO };
+        wait = stopping::is_due(&node, stateful_set, config.node.drain_wait, stops) => {
             stopping::leave(&node, wait, stops).await;
             clients.stop().await;
             node.drain(DRAIN_TIMEOUT).await;

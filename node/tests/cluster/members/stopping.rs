@@ -59,9 +59,12 @@ async fn ends_at_once(cluster: &mut Cluster, at: usize) {
 
 /// A cluster whose nodes believe that they are pods, and cannot reach Kubernetes' API.
 async fn stateful_set() -> Cluster {
-    let mut cluster = Cluster::stopped(Setup { hostile: true, ..Setup::default() }).await;
+    as_pods(Cluster::stopped(Setup { hostile: true, ..Setup::default() }).await).await
+}
+
+async fn as_pods(mut cluster: Cluster) -> Cluster {
     for node in &mut cluster.nodes {
-        node.environment = vec![("BALSA_STATEFUL_SET", "balsa".into())];
+        node.environment.push(("BALSA_STATEFUL_SET", "balsa".into()));
     }
     cluster.start_all();
     cluster.ready().await;
@@ -157,4 +160,26 @@ async fn a_hangup_reloads_the_files_and_stops_nothing() {
     }
     cluster.balsa(&["put", "fruit", "apple"]).await.ends(0);
     assert!(cluster.nodes[0].terminate().await.success());
+}
+
+mod long {
+    use super::*;
+    use crate::harness::Disk;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn a_pod_whose_disk_hangs_ends_without_being_killed() {
+        let Some(cluster) = Cluster::with_faults(Setup::default()).await else { return };
+        let mut cluster = as_pods(cluster).await;
+        let hung = cluster.follower().await;
+        cluster.nodes[hung].set_disk(Disk::Hung);
+        cluster.balsa(&["put", "fruit", "apple"]).await.ends(0);
+
+        assert_eq!(cluster.nodes[hung].terminate().await.code(), Some(1));
+        assert!(cluster.nodes[hung].log().contains("has not stopped within"));
+        cluster.nodes[hung].set_disk(Disk::Healthy);
+        cluster.nodes[hung].start();
+        cluster.ready().await;
+        cluster.assert_same_state().await;
+    }
 }
