@@ -29,6 +29,39 @@ case_adopt() {
     check
 }
 
+set_image() { upgrade --set-string "image.tag=$1"; }
+case_upgrade() {
+    fetch_released
+    release=old
+    PODS=app.kubernetes.io/name=old-balsa
+    SERVERS=$SERVERS,$PODS
+    # The other cluster's client, which no upgrade restarts.
+    client() {
+        kubectl exec deploy/balsa-client -- \
+            env -u BALSA_CREDENTIALS BALSA_ENDPOINTS=old-balsa:6000 "$@"
+    }
+    chart=$("$scratch/k8s/helm/package" "$scratch")
+    upgrade --install --wait \
+        --set "image.repository=$REGISTRY/balsa,image.tag=released,client.enabled=false"
+    start_writer upgrade
+    watch_readiness
+    chart=$(k8s/helm/package "$scratch")
+    set_image "$VERSION"
+    rolled_out "$VERSION"
+    eventually "the upgrade is finished" is_upgraded
+    check_readiness
+    roll_during_a_drain set_image
+    check_no_write_failed
+
+    quietly kubectl delete statefulset old-balsa --cascade foreground
+    set_image nowhere
+    eventually "three pods lack their image" no_image 3
+    set_image "$VERSION"
+    rolled_out "$VERSION"
+    [ "$(client balsa get upgrade-1)" = 1 ] || fail "a value is lost"
+    limited helm uninstall old --wait --cascade foreground >/dev/null
+}
+
 case_helm() {
     PODS=app.kubernetes.io/name=shop-balsa
     SERVERS=$SERVERS,$PODS

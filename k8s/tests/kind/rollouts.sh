@@ -72,29 +72,34 @@ case_rollout() {
     check_no_write_failed
 }
 
-case_drain() {
-    back_to_the_manifests
-    healthy 3
+# roll_during_a_drain COMMAND: `COMMAND TAG` changes the image.
+roll_during_a_drain() {
+    servers=${PODS#*=}
     push_image drained
     # The writer's machine must stay.
     client_node=$(list pods '{.spec.nodeName}' --selector "$CLIENTS")
-    list pods '{.metadata.name} {.spec.nodeName}' --selector "$SERVERS" | grep -v "^balsa-2 " |
+    list pods '{.metadata.name} {.spec.nodeName}' --selector "$SERVERS" | grep -v "^$servers-2 " |
         awk -v node="$client_node" '$2 != node { print; exit }' >"$scratch/drained"
     read -r pod node <"$scratch/drained"
-    start_writer drain
     watch_readiness
     quietly kubectl drain "$node" --ignore-daemonsets --delete-emptydir-data
-    uid=$(pod_uid balsa-2)
-    apply_image drained
-    eventually "balsa-2 waits" warns balsa-2 "balsa-2 is told to stop.* waits for $pod"
-    ! quietly kubectl rollout status statefulset/balsa --timeout=70s 2>"$scratch/errors" ||
+    uid=$(pod_uid "$servers-2")
+    "$1" drained
+    eventually "$servers-2 waits" warns "$servers-2" "$servers-2 is told to stop.* waits for $pod"
+    ! quietly kubectl rollout status "statefulset/$servers" --timeout=70s 2>"$scratch/errors" ||
         fail "the rollout has ended without $pod"
-    [ "$(pod_uid balsa-2)" = "$uid" ] || fail "balsa-2 has stopped"
+    [ "$(pod_uid "$servers-2")" = "$uid" ] || fail "$servers-2 has stopped"
     writer_continues
     step "the rollout waits for $pod"
     quietly kubectl uncordon "$node"
     rolled_out drained
     check_readiness
+}
+case_drain() {
+    back_to_the_manifests
+    healthy 3
+    start_writer drain
+    roll_during_a_drain apply_image
     back_to_the_manifests
     check_no_write_failed
 }
@@ -139,16 +144,35 @@ case_scale() {
         step "$count voters"
     done
     kubectl logs balsa-2 | grep -q 'has moved its old data' || fail "balsa-2 has not joined anew"
+
+    # One apply both shrinks the cluster and changes the image, while a remaining server is down.
+    apply_replicas 5
+    healthy 5
+    push_image smaller
+    break_pod balsa-0
+    apply_image smaller
+    update_files
+    healthy 3
+    rolled_out smaller
+    back_to_the_manifests
+
     [ "$(list pvc '{.metadata.name}' --selector "$SERVERS" | wc -l)" = 5 ] || fail "a claim is gone"
     kubectl delete pvc data-balsa-3 data-balsa-4 >/dev/null
     check_no_write_failed
 }
 
-# Runs the cluster of the newest release, with its manifests, and without certificates.
-start_released() {
-    git archive "$(tail -n 1 .ci/releases | cut -d ' ' -f 1)" k8s/base | tar -x -C "$scratch"
+# Pushes the image of the newest release, and writes its manifests to $scratch/k8s. Without the
+# history, this ends the case.
+fetch_released() {
+    previous=$(cat "$TARGET/previous/path") || fail "make previous builds the release's binary"
+    [ -n "$previous" ] || { echo "==> SKIPPED: without the history: the newest release"; exit 0; }
+    git archive "$(tail -n 1 .ci/releases | cut -d ' ' -f 1)" k8s | tar -x -C "$scratch"
     .ci/image "$previous" "$REGISTRY/balsa:released"
     docker push --quiet "$REGISTRY/balsa:released" >/dev/null
+}
+# Runs the cluster of the newest release, with its manifests, and without certificates.
+start_released() {
+    fetch_released
     script deleteS.sh --volumes
     kubectl delete secret balsa-tls balsa-tls-ca --ignore-not-found >/dev/null
     kubectl delete role/balsa rolebinding/balsa >/dev/null
@@ -170,8 +194,6 @@ says_why_it_stops() {
 }
 
 case_released() {
-    previous=$(cat "$TARGET/previous/path") || fail "make previous builds the release's binary"
-    [ -n "$previous" ] || { echo "==> SKIPPED: without the history: the case released"; return; }
     start_released
     start_writer released
     watch_readiness
