@@ -63,7 +63,7 @@ pub(super) enum Command {
     Push(push::Args),
     /// Write a module into a directory of manifests for Kubernetes
     Save(save::Args),
-    /// Wait until a version in the nodes' files is active; exit codes as for push
+    /// Wait until a version in the nodes' files is active; exit code 5 if it is rejected
     Wait(wait::Args),
     /// Go back to the previous version of a module, if that is safe; exit codes as for push
     Rollback(rollback::Args),

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use balsa_protocol::admin::{NodeStatus, StageKind, StatusResponse};
+use balsa_protocol::admin::{ModuleSpec, NodeStatus, StageKind, StatusResponse};
 use balsa_protocol::command::Activation;
 use balsa_protocol::ids::ModuleHash;
 
@@ -42,14 +42,18 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let mut deadline = began + timeout.unwrap_or(PATIENCE);
     let earlier = client.module_history(&name).await?.last().map_or(0, |row| row.index);
     loop {
-        let (status, history) = (client.status().await?, client.module_history(&name).await?);
+        let status = client.status().await?;
+        // The leader rejects a file under the name in its [[module]], also if that name is wrong.
+        let listed = specs(&status.nodes).filter(|spec| *spec.hash == hash.0);
+        let name = listed.max_by_key(|spec| spec.name == name).map_or(&name, |spec| &spec.name);
+        let history = client.module_history(name).await?;
         let is_late = Instant::now() >= deadline;
-        let stage = match progress(&name, &hash.0, &status, &history) {
+        let stage = match progress(name, &hash.0, &status, &history) {
             // The same code may be on its way with other settings, such as an `allow`.
             Progress::Rejected(row)
                 if row.index <= earlier && began.elapsed() < files_delay && !is_late =>
             {
-                "this version was rejected before; waiting whether its settings change".to_owned()
+                "this version was rejected before; waiting for newer settings".to_owned()
             }
             Progress::Active(row) | Progress::Rejected(row) => {
                 return report_outcome(&client, row, session.terminal).await;
@@ -74,6 +78,13 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     }
 }
 
+/// The modules in the files of `nodes`.
+fn specs<'a>(
+    nodes: impl IntoIterator<Item = &'a NodeStatus>,
+) -> impl Iterator<Item = &'a ModuleSpec> {
+    nodes.into_iter().flat_map(|node| &node.desired).flat_map(|desired| &desired.modules)
+}
+
 fn progress<'a>(
     name: &str,
     hash: &[u8],
@@ -92,10 +103,8 @@ fn progress<'a>(
         return Progress::Waiting { stage: change.stage.clone(), is_in_review };
     }
 
-    let has_file = |node: &&NodeStatus| {
-        let mut specs = node.desired.iter().flat_map(|desired| &desired.modules);
-        specs.any(|spec| spec.name == name && spec.hash == hash)
-    };
+    let has_file =
+        |node: &&NodeStatus| specs([*node]).any(|spec| spec.name == name && spec.hash == hash);
     let (having, lacking): (Vec<_>, Vec<_>) = status.nodes.iter().partition(has_file);
     if having.len() <= lacking.len() {
         let names: Vec<_> = lacking.iter().map(|node| node.name.as_str()).collect();

@@ -159,4 +159,11 @@ async fn a_half_applied_change_harms_nothing_and_a_pipeline_learns_the_outcome()
     cluster.put_all("abacus.wasm", &next);
     let ran = wait(&cluster, &next, &[]).await;
     assert!(ran.ends(0).contains("abacus 0.2.0"));
+
+    let last = Abacus::version("0.3.0").wasm();
+    let mut misnamed = file(&last);
+    misnamed.name = "abakus";
+    cluster.give_all(files(&[file(&next), misnamed]));
+    let ran = wait(&cluster, &last, &[]).await;
+    assert!(ran.code == 5 && ran.out.contains("abakus"), "{ran:?}");
 }
