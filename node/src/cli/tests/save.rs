@@ -89,28 +89,53 @@ fn each_usual_layout_and_encoding_of_the_files_is_edited() {
 }
 
 #[test]
-fn an_overlay_takes_no_config_map_of_its_base() {
+fn an_overlay_and_its_base_share_no_config_map_and_no_module() {
     let base = manifests(KUSTOMIZATION.as_bytes(), CONFIG.as_bytes());
-    save(&module("copy", 0), base.path()).exits(Exit::Ok);
-    let kustomization = format!("resources: [{}]\n", base.path().display());
+    let generators = "configMapGenerator:\n- {name: balsa, behavior: merge, files: [balsa.toml]}";
+    let kustomization = format!("resources: [{}]\n{generators}", base.path().display());
     let overlay = manifests(kustomization.as_bytes(), CONFIG.as_bytes());
     save(&module("more", 0), overlay.path()).exits(Exit::Ok);
-    assert_eq!(config_maps(overlay.path()), ["balsa-modules-2 modules.d/kvstore-more.wasm.zst"]);
+    save(&module("copy", 0), base.path()).exits(Exit::Ok);
+    assert_eq!(config_maps(overlay.path())[1], "balsa-modules-8 modules.d/kvstore-more.wasm.zst");
+    assert_eq!(config_maps(base.path())[1], "balsa-modules-1 modules.d/kvstore-copy.wasm.zst");
+
+    save(&module("more", 0), base.path()).exits(Exit::Ok);
+    for suffix in ["copy", "more", "wasm"] {
+        let ran = save(&module(suffix, 1), overlay.path()).exits(Exit::Usage);
+        assert!(ran.err.contains("Save the module into that base"), "{}", ran.err);
+    }
+}
+
+#[test]
+fn a_link_stays_and_a_path_may_be_that_in_the_pod() {
+    let config = "[[module]]\nname = 'kvstore-copy'\npath = '/etc/balsa/modules.d/copy.zst'\n";
+    let base = manifests(KUSTOMIZATION.as_bytes(), config.as_bytes());
+    let dir = base.path();
+    fs::rename(dir.join("balsa.toml"), dir.join("shop.toml")).unwrap();
+    std::os::unix::fs::symlink("shop.toml", dir.join("balsa.toml")).unwrap();
+
+    save(&module("copy", 0), dir).exits(Exit::Ok);
+    assert_eq!(config_maps(dir)[1], "balsa-modules-1 modules.d/copy.zst");
+    save(&module("more", 0), dir).exits(Exit::Ok);
+    assert!(read(dir, "shop.toml").contains("kvstore-more"));
 }
 
 #[test]
 fn what_cannot_be_saved_is_explained_and_changes_nothing() {
     let full: String = (1..=8).map(|it| format!("- name: balsa-modules-{it}\n")).collect();
+    let own = "{name: balsa, files: [balsa.toml]}";
     let remote = "[[module]]\nname = \"kvstore-copy\"\nurl = \"https://shop.test/a.wasm\"";
     let installed = "[[module]]\nname = \"kvstore-copy\"\npath = \"/usr/share/a.wasm\"";
     for (kustomization, config, noise, why) in [
         (KUSTOMIZATION, CONFIG, 1 << 20, "its ConfigMap has room for 1048576"),
-        (&format!("configMapGenerator:\n{full}"), CONFIG, 0, "all are in use"),
-        ("configMapGenerator: [{name: balsa}]", CONFIG, 0, "- name: balsa-modules-1"),
+        (&format!("configMapGenerator:\n- {own}\n{full}"), CONFIG, 0, "all are in use"),
+        (&format!("configMapGenerator: [{own}]"), CONFIG, 0, "- name: balsa-modules-1"),
+        ("resources: [../base]", CONFIG, 0, "such as k8s/base"),
+        ("", CONFIG, 0, "such as k8s/base"),
         ("configMapGenerator: [", CONFIG, 0, "kustomization.yaml is not valid"),
         (KUSTOMIZATION, "[[module]", 0, "balsa.toml is not valid"),
         (KUSTOMIZATION, "module = []", 0, "as [[module]] sections"),
-        (KUSTOMIZATION, remote, 0, "from a URL"),
+        (KUSTOMIZATION, remote, 0, "from https://shop.test/a.wasm"),
         (KUSTOMIZATION, installed, 0, "from /usr/share/a.wasm"),
     ] {
         let dir = manifests(kustomization.as_bytes(), config.as_bytes());

@@ -38,19 +38,32 @@ impl Kustomization {
 
     /// The other files of the ConfigMap that has `file`. `None` if no ConfigMap has it.
     pub(super) fn files_beside(&self, file: &str) -> Option<Vec<&str>> {
-        let mut maps = list(&self.yaml[GENERATORS]).map(|generator| {
-            let files = list(&generator["files"]).filter_map(Value::as_str);
-            Vec::from_iter(files.map(|it| it.trim_start_matches("./")))
-        });
-        let files = maps.find(|files| files.contains(&file))?;
-        Some(files.into_iter().filter(|other| *other != file).collect())
+        let generator = self.generator_of(file)?;
+        Some(files(generator).filter(|other| *other != file).collect())
+    }
+
+    /// The directory of a base that puts `file` into another ConfigMap than this overlay does. The
+    /// pods would see only one of the two files.
+    pub(super) fn base_with(&self, file: &str) -> Option<PathBuf> {
+        let own_name = self.generator_of(file).map(|it| &it["name"]);
+        let competes = |base: &Self| {
+            base.generator_of(file).is_some_and(|generator| Some(&generator["name"]) != own_name)
+        };
+        self.bases(DEPTH_MAX).into_iter().find(competes).map(|base| base.dir)
     }
 
     /// The text with one more ConfigMap, which has `file`.
     pub(super) fn with_file(&self, file: &str) -> Result<String, Problem> {
-        let taken = self.config_maps(DEPTH_MAX);
-        let mut names = NUMBERS.map(|number| format!("balsa-modules-{number}"));
-        let name = names.find(|it| !taken.contains(it)).ok_or(Problem::NoConfigMap(file.into()))?;
+        let bases = self.bases(DEPTH_MAX);
+        let generators = bases.iter().chain([self]).flat_map(Self::generators);
+        let taken = Vec::from_iter(generators.filter_map(|it| it["name"].as_str()));
+        let names = NUMBERS.map(|number| format!("balsa-modules-{number}"));
+        let mut free = names.filter(|name| !taken.contains(&name.as_str()));
+        // A base does not know its overlays, so the two take names from opposite ends.
+        let is_overlay = bases.iter().any(|base| base.generators().next().is_some());
+        let name = if is_overlay { free.next_back() } else { free.next() };
+        let name = name.ok_or(Problem::NoConfigMap(file.into()))?;
+
         // With a hash in the name, the pods would not mount the ConfigMap. Argo CD's ordinary apply
         // takes only 180 KiB.
         let entry = format!(
@@ -63,7 +76,7 @@ impl Kustomization {
         let has_entry = yaml_serde::from_str(&edited).is_ok_and(|mut yaml: Value| {
             let generators = yaml.get_mut(GENERATORS).and_then(Value::as_sequence_mut);
             generators.and_then(Vec::pop).is_some_and(|last| last["name"] == *name)
-                && list(&yaml[GENERATORS]).eq(list(&self.yaml[GENERATORS]))
+                && list(&yaml[GENERATORS]).eq(self.generators())
         });
         if has_entry { Ok(edited) } else { Err(Problem::Layout(entry)) }
     }
@@ -87,15 +100,25 @@ impl Kustomization {
         appended(&lines[..end].concat(), &entry) + &lines[end..].concat()
     }
 
-    /// The names of the generated ConfigMaps, also in the directories that this one builds on.
-    fn config_maps(&self, depth: usize) -> Vec<String> {
-        let own =
-            list(&self.yaml[GENERATORS]).filter_map(|it| Some(it["name"].as_str()?.to_owned()));
+    fn generators(&self) -> impl Iterator<Item = &Value> {
+        list(&self.yaml[GENERATORS])
+    }
+
+    fn generator_of(&self, file: &str) -> Option<&Value> {
+        self.generators().find(|generator| files(generator).any(|it| it == file))
+    }
+
+    /// The kustomizations that this one builds on, directly or through others.
+    fn bases(&self, depth: usize) -> Vec<Self> {
         let parts = ["resources", "components"].into_iter().flat_map(|key| list(&self.yaml[key]));
         let parts = parts.filter(|_| depth > 0);
-        let bases = parts.filter_map(|part| Self::read(&self.dir.join(part.as_str()?)).ok());
-        own.chain(bases.flat_map(|base| base.config_maps(depth - 1))).collect()
+        let direct = parts.filter_map(|part| Self::read(&self.dir.join(part.as_str()?)).ok());
+        direct.flat_map(|base| base.bases(depth - 1).into_iter().chain([base])).collect()
     }
+}
+
+fn files(generator: &Value) -> impl Iterator<Item = &str> {
+    list(&generator["files"]).filter_map(Value::as_str).map(|it| it.trim_start_matches("./"))
 }
 
 fn list(value: &Value) -> impl Iterator<Item = &Value> {

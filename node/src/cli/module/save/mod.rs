@@ -18,6 +18,9 @@ use crate::common::{Error, Exit, Terminal, code, file_error};
 
 /// Kubernetes' limit for all files of one ConfigMap.
 const CONFIG_MAP_BYTES: u64 = 1 << 20;
+const CONFIG: &str = "balsa.toml";
+/// Where the pods mount [`CONFIG`] and [`MODULES_DIR`].
+const MOUNT: &str = "/etc/balsa/";
 const MODULES_DIR: &str = "modules.d";
 
 #[derive(Debug, clap::Args)]
@@ -41,8 +44,25 @@ enum Problem {
          push`"
     )]
     TooLarge { name: String, bytes: u64, room: u64 },
-    #[error("balsa.toml takes {name} from {place}, which no ConfigMap of kustomization.yaml has")]
-    Elsewhere { name: String, place: String },
+    #[error(
+        "no ConfigMap in {} lists `balsa.toml` among its `files`. Save the module into the \
+         directory that has the pods' balsa.toml, such as k8s/base, and then apply your overlay",
+        .0.display()
+    )]
+    NoConfig(PathBuf),
+    #[error(
+        "the base {} has {file} too, and the pods would see only one of the two. Save the module \
+         into that base",
+        .base.display()
+    )]
+    InBase { file: String, base: PathBuf },
+    #[error(
+        "balsa.toml takes {name} from {place}. To deliver the module by ConfigMap, delete its \
+         [[module]] or set `path = \"{path}\"` there, and run this command again"
+    )]
+    Elsewhere { name: String, place: String, path: String },
+    #[error("write the modules in balsa.toml as [[module]] sections, so that one can be added")]
+    InlineModules,
     #[error(
         "the pods mount eight ConfigMaps for modules, and all are in use. Add {0} to the `files` of \
          one in kustomization.yaml, and run this command again"
@@ -66,17 +86,21 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let name = code::inspect(&args.file, &wasm)?.metadata.name;
     let dir = terminal.resolve(&args.dir);
     let kustomization = Kustomization::read(&dir)?;
-    let config_path = dir.join("balsa.toml");
+    if kustomization.files_beside(CONFIG).is_none() {
+        return Err(Problem::NoConfig(kustomization.path().into()).into());
+    }
+    let config_path = dir.join(CONFIG);
     let config = text::read(&config_path).map_err(file_error("read", &config_path))?;
 
     let listed = listed_path(&config, &config_path, &name)?;
-    // The key of a ConfigMap cannot have a plus sign.
-    let new_path = || format!("{MODULES_DIR}/{}.wasm.zst", name.replace('+', "_"));
-    let path = listed.clone().unwrap_or_else(new_path);
+    let path = listed.clone().unwrap_or_else(|| new_path(&name));
+    if let Some(base) = kustomization.base_with(&path) {
+        return Err(Problem::InBase { file: path, base }.into());
+    }
     let (neighbours, new_kustomization) = match kustomization.files_beside(&path) {
         Some(files) => (files, None),
         None if is_in_modules_dir(&path) => (Vec::new(), Some(kustomization.with_file(&path)?)),
-        None => return Err(Problem::Elsewhere { name, place: path }.into()),
+        None => return Err(elsewhere(&name, &format!("{path}, which no ConfigMap lists")).into()),
     };
 
     let sizes = neighbours.iter().filter_map(|file| Some(dir.join(file).metadata().ok()?.len()));
@@ -90,13 +114,13 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
         return Err(Problem::TooLarge { name, bytes, room }.into());
     }
 
-    replace(&dir.join(&path), &content)?;
+    write(&dir.join(&path), &content)?;
     if let Some(text) = new_kustomization {
-        replace(kustomization.path(), text.as_bytes())?;
+        write(kustomization.path(), text.as_bytes())?;
     }
     if listed.is_none() {
         let section = format!("\n[[module]]\nname = \"{name}\"\npath = \"{path}\"\n");
-        replace(&config_path, appended(&config, &section).as_bytes())?;
+        write(&config_path, appended(&config, &section).as_bytes())?;
     }
 
     let (hash, file) =
@@ -105,8 +129,23 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     terminal.result(&json, format!("{name} {hash}: saved as {file}, {bytes} bytes"))?;
     terminal.flush()?;
     let apply = "kubectl apply --server-side --force-conflicts -k";
-    terminal.note(&format!("deploy it with `{apply} {}`", for_shell(&args.dir)));
+    let dir = for_shell(&args.dir);
+    terminal.note(&format!("deploy it with `{apply} {dir}`, or apply your overlay of {dir}"));
     Ok(Exit::Ok)
+}
+
+/// Writes a file as a whole, and keeps a symbolic link to it.
+fn write(path: &Path, content: &[u8]) -> Result<(), Error> {
+    Ok(replace(&path.canonicalize().unwrap_or_else(|_| path.into()), content)?)
+}
+
+fn new_path(name: &str) -> String {
+    // The key of a ConfigMap cannot have a plus sign.
+    format!("{MODULES_DIR}/{}.wasm.zst", name.replace('+', "_"))
+}
+
+fn elsewhere(name: &str, place: &str) -> Problem {
+    Problem::Elsewhere { name: name.into(), place: place.into(), path: new_path(name) }
 }
 
 /// The `path` of the module in `balsa.toml`, if the module is listed.
@@ -118,10 +157,10 @@ fn listed_path(config: &str, config_path: &Path, name: &str) -> Result<Option<St
 
     match modules.into_iter().find(|module| text_of(module, "name").as_deref() == Some(name)) {
         Some(module) => text_of(module, "path")
-            .map(|path| Some(path.trim_start_matches("./").to_owned()))
-            .ok_or_else(|| Problem::Elsewhere { name: name.into(), place: "a URL".into() }),
+            .map(|path| Some(path.trim_start_matches(MOUNT).trim_start_matches("./").to_owned()))
+            .ok_or_else(|| elsewhere(name, &text_of(module, "url").unwrap_or("no file".into()))),
         None if format!("{config}\n[[module]]").parse::<toml::Table>().is_ok() => Ok(None),
-        None => Err(invalid("write its modules as [[module]] sections".into())),
+        None => Err(Problem::InlineModules),
     }
 }
 
