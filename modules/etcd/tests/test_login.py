@@ -28,13 +28,14 @@ def login(store, name="root", password=PASSWORD, **options):
 
 
 def test_clients_log_in_and_are_refused_as_by_etcd(start, etcd, tmp_path):
-    store = start(Balsa, toml=ALL_KEYS + user("root", PASSWORD) + user("guest", "welcome"))
+    store = start(Balsa, toml=ALL_KEYS)
     for name, password in ("root", PASSWORD), ("guest", "welcome"):
         etcd.ctl("user", "add", f"{name}:{password}")
     assert login(store) == login(etcd)
     etcd.ctl("auth", "enable")
     ci = json.loads(run(BALSA, "token", "new", "ci", "-o", "json"))
-    store.edit(lambda text: f'{text}{RULE}[[token]]\nname = "ci"\nhash = "{ci["hash"]}"')
+    users = user("root", PASSWORD) + user("guest", "welcome")
+    store.edit(lambda text: f'{text}{users}{RULE}[[token]]\nname = "ci"\nhash = "{ci["hash"]}"')
     until(lambda: "token" in login(store), "the cluster is closed")
 
     def refusals(it):
