@@ -49,7 +49,6 @@ use balsa_consensus::config::Config;
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::raft::peers::Peers;
 use balsa_consensus::start::Error;
-use balsa_protocol::peer::Departure;
 use balsa_telemetry::metrics::{Meters, Metrics};
 use balsa_telemetry::traces::Traces;
 use futures::FutureExt;
@@ -218,7 +217,7 @@ impl Replica {
 
     /// Whether [`Self::wait_for_turn`] was called.
     pub fn is_told_to_stop(&self) -> bool {
-        self.0.health.departure.intent() != Departure::Stays
+        self.0.health.departure.is_asked()
     }
 
     /// Makes the node unready, and transfers leadership. Returns whether clients may have been sent

@@ -125,6 +125,11 @@ impl Departure {
         if self.lifecycle.is_stopping() { Intent::Leaves } else { *self.intent.lock() }
     }
 
+    /// Whether [`Self::wait_for_turn`] was called. A node also stops by itself, to heal.
+    pub(crate) fn is_asked(&self) -> bool {
+        *self.intent.lock() != Intent::Stays
+    }
+
     /// For whom this node waits, if it is told to stop and cannot yet.
     pub(crate) fn waiting(&self) -> Option<String> {
         self.waiting.lock().clone().filter(|_| !self.lifecycle.is_stopping())
