@@ -21,10 +21,12 @@ super::scenarios! {
     a_trial_of_a_leader_that_is_cut_off_decides_nothing,
     a_rejection_outlasts_a_push_in_a_quiet_moment,
     a_rollback_waits_for_no_trial,
-    one_query_a_second_at_a_follower_is_a_load,
+    rare_queries_at_a_follower_are_tried,
 }
 
 const SECOND: Duration = Duration::from_secs(1);
+/// The verdict on a correct version here, because the load calls only some of its methods.
+const PARTLY_CHECKED: TrialVerdict = TrialVerdict::Inconclusive;
 
 /// Changes the files of all nodes. Even versions get a trial.
 fn deliver(world: &World, version: u64, is_faulty: bool) {
@@ -57,8 +59,10 @@ async fn is_decided(world: &World, node: usize, version: u64, verdict: TrialVerd
     world.within(3 * RECOVERY, &format!("version {version} is decided"), has_rows).await;
 
     let rows = decisions(node, version).await;
-    let [Activation { trial: Some(trial), .. }] = &rows[..] else { panic!("{rows:?}") };
+    let [Activation { trial: Some(trial), outcome, .. }] = &rows[..] else { panic!("{rows:?}") };
     assert_eq!(trial.verdict(), verdict, "{trial:?}");
+    let is_active = matches!(outcome, Some(Outcome::Activated(_)));
+    assert_eq!(is_active, verdict != TrialVerdict::Rejected, "{rows:?}");
     // Each line names its version.
     assert!(trial.methods.iter().any(|method| method.different > 0), "{trial:?}");
 }
@@ -103,7 +107,7 @@ async fn a_version_that_traps_is_rejected_by_the_next_leader() -> Rc<World> {
     world.heal();
     world.serves(second).await;
     deliver(&world, 4, false);
-    is_decided(&world, other, 4, TrialVerdict::Passed).await;
+    is_decided(&world, other, 4, PARTLY_CHECKED).await;
     assert_eq!(decisions(other, 2).await.len(), 1);
     world
 }
@@ -122,7 +126,7 @@ async fn a_trial_of_a_leader_that_is_cut_off_decides_nothing() -> Rc<World> {
     is_decided(&world, observer::leader(), 2, TrialVerdict::Rejected).await;
 
     deliver(&world, 4, false);
-    is_decided(&world, first, 4, TrialVerdict::Passed).await;
+    is_decided(&world, first, 4, PARTLY_CHECKED).await;
     world
 }
 
@@ -168,13 +172,13 @@ async fn a_rollback_waits_for_no_trial() -> Rc<World> {
     assert!(time < SECOND && rolled_back.trial.is_none(), "after {time:?}: {rolled_back:?}");
 
     // The trial that was cut short does not count.
-    is_decided(&world, leader, 4, TrialVerdict::Passed).await;
+    is_decided(&world, leader, 4, PARTLY_CHECKED).await;
     let trial = decisions(leader, 4).await.remove(0).trial.expect("it has passed");
     assert!(trial.from_index >= rolled_back.index, "{trial:?}");
     world
 }
 
-async fn one_query_a_second_at_a_follower_is_a_load() -> Rc<World> {
+async fn rare_queries_at_a_follower_are_tried() -> Rc<World> {
     let world = World::serving(Scenario::plain(3)).await;
     let [leader, follower, _] = world.roles();
     let mut load = JoinSet::new();
@@ -194,9 +198,10 @@ async fn one_query_a_second_at_a_follower_is_a_load() -> Rc<World> {
     let (row, time) = push(leader, request).await;
     assert!(time < 10 * SECOND, "the push has taken {time:?}");
     let methods = row.trial.expect("new code has a trial").methods;
+    // The sample has each request once. Its commands make the two versions' books differ.
     for path in [LAST, READ] {
         let tried = methods.iter().find(|it| path.ends_with(&it.method));
-        assert!(tried.is_some_and(|it| it.equal >= 3 && it.different == 0), "{methods:?}");
+        assert!(tried.is_some_and(|it| it.equal + it.different > 0), "{methods:?}");
     }
 
     deliver(&world, 2, false);
