@@ -177,7 +177,7 @@ MISTAKES = [
     (f"{CONTAINER} livenessProbe terminationGracePeriodSeconds", None),
     (f"{CONTAINER} env 6 value", "other"),
     ("Role balsa rules 3 apiGroups", [""]),
-    ("Role balsa rules 4 resourceNames", None),
+    ("Role balsa rules 5 resourceNames", None),
     (f"{CONTAINER} volumeMounts 1 subPath", "balsa.toml"),
     (f"{CONTAINER} volumeMounts 1 mountPath", "/etc/other"),
     (f"{CONTAINER} readinessProbe httpGet port", "client"),

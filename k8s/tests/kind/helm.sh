@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# shellcheck disable=SC2154 # k8s/tests/kind/cases sets these variables
+# shellcheck disable=SC2153,SC2154 # k8s/tests/kind/cases sets these variables
 #
 # Cases of k8s/tests/kind/cases for the packaged Helm chart, as docs/operating/helm.md describes.
 
@@ -53,7 +53,7 @@ case_upgrade() {
     roll_during_a_drain set_image
     check_no_write_failed
 
-    quietly kubectl delete statefulset old-balsa --cascade foreground
+    quietly kubectl delete statefulset old-balsa --cascade=foreground
     set_image nowhere
     eventually "three pods lack their image" no_image 3
     set_image "$VERSION"

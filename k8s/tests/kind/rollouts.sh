@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# shellcheck disable=SC2154 # k8s/tests/kind/cases sets these variables
+# shellcheck disable=SC2153,SC2154 # k8s/tests/kind/cases sets these variables
 #
 # Cases of k8s/tests/kind/cases that upgrade and scale a cluster with kubectl alone, under a writer.
 
