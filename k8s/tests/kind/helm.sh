@@ -157,8 +157,8 @@ change_image() {
     push_image helm
     watch_readiness
     break_pod shop-balsa-0
-    upgrade --set-string "image.tag=helm,client.image.tag=$VERSION" --wait
-    [ "$(pods | grep -c " True .*:helm\$")" = 3 ] || fail "helm upgrade --wait leaves an old image"
+    upgrade --set-string "image.tag=helm,client.image.tag=$VERSION"
+    rolled_out helm
     check_readiness
 }
 
