@@ -34,7 +34,8 @@ enum Progress<'a> {
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
     let wasm = code::read(&args.file, session.terminal)?;
     let (name, hash) = (code::inspect(&args.file, &wasm)?.metadata.name, ModuleHash::of(&wasm));
-    let (client, timeout) = (session.operator(TIMEOUT).await?, session.global.timeout);
+    let client = session.operator(TIMEOUT).await?;
+    let timeout = session.global.timeout;
     let is_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
     let files_delay = if is_pod { KUBELET_DELAY } else { FILES_DELAY };
 
