@@ -17,8 +17,8 @@ from .rows import CYCLE, Rows
 from .versions import Fault
 
 UNDER_TRAFFIC, IDLE, CORRECTED = "under traffic", "idle", "corrected"
-# The length of each measurement without a review.
-USUAL_SECONDS = 2
+# The length of each measurement without a review: one period of the checkpoints.
+USUAL_SECONDS = 10
 
 
 class Delivery(NamedTuple):

@@ -1,5 +1,6 @@
-"""Three nodes with default settings, whose module changes with its file."""
+"""Three nodes with the cache of k8s/base, whose module changes with its file."""
 
+import contextlib
 import json
 import time
 from collections.abc import Sequence
@@ -8,7 +9,8 @@ from typing import NamedTuple
 
 from rig import LOOPBACK, Command, Failure
 
-from ..clusters import NODES, Cluster
+from ..clusters import NODES, SMALL_CACHE, Cluster
+from .clients import Client
 from .rows import Message
 
 MODULE = "warehouse"
@@ -40,7 +42,7 @@ class Warehouse(Cluster):
         self.replace_file(wasm)
 
     def configuration(self) -> str:
-        """What `balsa up` writes, with other ports."""
+        """What `balsa up` writes, with other ports. The default cache would grow with the rows."""
 
         def addresses(ports: list[int]) -> str:
             return json.dumps([f"{LOOPBACK}:{port}" for port in ports])
@@ -51,6 +53,7 @@ class Warehouse(Cluster):
             f"node.peer_addr = {addresses(self.peers)}",
             f"node.http_addr = {addresses(self.probes)}",
             'tls = { dir = "tls", peers = "required", clients = "off" }',
+            f'storage.cache_bytes = "{SMALL_CACHE}"',
             "[[module]]",
             f'name = "{MODULE}"',
             f'path = "{MODULE}.wasm"',
@@ -77,6 +80,12 @@ class Warehouse(Cluster):
         rows = self.operate("module", "history", MODULE, "-o", "json")
         return [json.loads(row) for row in rows.splitlines()]
 
+    def is_changing(self, leader: int) -> bool:
+        """Starts no process, because that would delay the clients' threads."""
+        with contextlib.closing(Client(self.clients[leader])) as client:
+            _, status = client.post("/balsa.admin.v1.Admin/Status", "{}")
+        return bool(json.loads(status).get("changes"))
+
     def deliver(self, wasm: bytes) -> Decision:
         """Changes the module's file, and waits until the cluster has decided."""
         leader = self.leader()
@@ -91,7 +100,7 @@ class Warehouse(Cluster):
         def decided() -> Message | None:
             nonlocal begin, has_begun
             asked = time.monotonic()
-            if self.module()["change"]:
+            if self.is_changing(leader):
                 has_begun = True
                 return None
             row = next((row for row in self.history() if row["hash"] not in known), None)
