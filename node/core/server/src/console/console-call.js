@@ -1,10 +1,10 @@
 // The page "Call", for any method.
 
-import { post, session, stream } from "./console-connect.js";
+import { newKey, post, session, stream } from "./console-connect.js";
 import { $, button, draw, h } from "./console-dom.js";
 import { latest, methodKind } from "./console-status.js";
 import {
-  TEXT_SHOWN, base64, bytes, count, decode, duration, encode, hex, plural, printable,
+  TEXT_SHOWN, base64, bytes, count, decode, duration, encode, plural, printable,
 } from "./console-text.js";
 
 /** @import { Failure } from "./console-connect.js" */
@@ -141,7 +141,7 @@ export async function send() {
   const token = usersToken() ?? state.token;
   const attempt = [method.name, state.user, message].join();
   const isAgain = state.unsure === attempt;
-  if (!isAgain) state.key = hex(crypto.getRandomValues(new Uint8Array(16)));
+  if (!isAgain) state.key = newKey();
   const [begun, stop] = [performance.now(), new AbortController()];
   const options = { token, signal: stop.signal, key: method.query ? "" : state.key };
   Object.assign(state, { running: stop, messages: [], outcome: "", unsure: undefined });

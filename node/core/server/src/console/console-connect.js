@@ -1,6 +1,6 @@
 // Calls in the Connect protocol, and an operator's session.
 
-import { decode, joined } from "./console-text.js";
+import { decode, hex, joined } from "./console-text.js";
 
 /** @import { Bytes } from "./console-text.js" */
 
@@ -33,6 +33,17 @@ export class Failure extends Error {
   }
 }
 
+/** How far the node's clock is ahead of the browser's, which may be wrong. */
+let clockOffsetMs = 0;
+
+/** A UUIDv7 with the node's time, so that the cluster recognizes a late retry. */
+export function newKey() {
+  const time = (Date.now() + clockOffsetMs).toString(16).padStart(12, "0");
+  const random = hex(crypto.getRandomValues(new Uint8Array(9)));
+  const digits = `${time}7${random.slice(0, 3)}8${random.slice(3)}`;
+  return digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+}
+
 /**
  * @type {(method: string, type: string, body: BodyInit, options?: Options) => Promise<Response>}
  */
@@ -46,6 +57,10 @@ export async function post(method, type, body, { token, key, signal } = {}) {
       if (signal?.reason?.name === "AbortError") throw error;
       throw new Failure({ code: "unavailable", message: "the node does not answer" });
     });
+  // The header has whole seconds. Rounded down, a new key could be as old as a short window.
+  const nodeMs = Date.parse(response.headers.get("date") ?? "") + 1000;
+  if (nodeMs) clockOffsetMs = nodeMs - Date.now();
+
   if (response.ok) return response;
   const text = await response.text();
   let failure = { code: `HTTP ${response.status}`, message: text };
