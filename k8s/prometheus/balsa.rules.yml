@@ -442,6 +442,17 @@ groups:
           description: "{{ $value | humanizePercentage }} of the limit is in use. Commands with keys are slower, or are refused."
           runbook: docs/operating/alerts.md#balsakeysfull
 
+      # A full room is no cause for an alert: old keys stay until their room is needed.
+      - alert: BalsaOpaqueKeysFull
+        expr: min by (job) (balsa_opaque_keys_full_seconds) < 12 * 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Balsa in job {{ $labels.job }} is running out of room for idempotency keys that are no UUIDv7
+          description: At the recent rate, such keys are rejected in {{ $value | humanizeDuration }} for the busiest callers.
+          runbook: docs/operating/alerts.md#balsaopaquekeysfull
+
       # The number of sequences is no cause for an alert: idle ones stay until room is needed.
       - alert: BalsaSequencesRefused
         expr: sum by (job, cause) (increase(balsa_sequence_refusals_total[15m])) > 0

@@ -56,6 +56,7 @@ tests:
       - {series: 'balsa_module_quota_bytes{namespace="a",pod="balsa-0",module="kv",hash="11"}', values: 1000x120}
       - {series: 'balsa_sessions{namespace="a",pod="balsa-0"}', values: 1000x120}
       - {series: 'balsa_sessions_limit{namespace="a",pod="balsa-0"}', values: 1000000x120}
+      - {series: 'balsa_opaque_keys_full_seconds{namespace="a",pod="balsa-0"}', values: 31536000x120}
       - {series: 'balsa_sequence_refusals_total{namespace="a",pod="balsa-0",cause="full"}', values: 7x120}
       - {series: 'process_start_time_seconds{namespace="a",pod="balsa-0",job="balsa-headless"}', values: 1700000000x120}
       - {series: 'balsa_certificate_expires_seconds{namespace="a",pod="balsa-0"}', values: 2000000x120}
@@ -161,6 +162,7 @@ tests:
       - {series: 'balsa_module_warning{namespace="a",pod="balsa-0",module="kv"}', values: 1x120}
       - {series: 'balsa_sessions{namespace="a",pod="balsa-0"}', values: 900x120}
       - {series: 'balsa_sessions_limit{namespace="a",pod="balsa-0"}', values: 1000x120}
+      - {series: 'balsa_opaque_keys_full_seconds{namespace="a",pod="balsa-0"}', values: 40000x120}
       - {series: 'balsa_sequence_refusals_total{namespace="a",pod="balsa-0",cause="full"}', values: 0+1x120}
       - {series: 'process_start_time_seconds{namespace="a",pod="balsa-0",job="balsa-headless"}', values: 1700000000+60x120}
       - {series: 'balsa_certificate_expires_seconds{namespace="a",pod="balsa-0"}', values: 1000000x120}
@@ -214,6 +216,7 @@ tests:
       BalsaQuotaFilling: [{namespace: a, module: kv}]
       BalsaModuleWarns: [{namespace: a, module: kv}]
       BalsaKeysFull: [{namespace: a}]
+      BalsaOpaqueKeysFull: [{namespace: a}]
       BalsaSequencesRefused: [{namespace: a, cause: full}]
       BalsaCertificateExpires: [{namespace: a, pod: balsa-0}, {namespace: a, pod: balsa-1}]
       BalsaBackupOld: [{namespace: a}, {namespace: b}]
@@ -228,6 +231,15 @@ tests:
       - {series: 'balsa_module_refused{namespace="b",pod="balsa-0",module="kv",by="trial"}', values: 1x117 stale}
     alert_rule_test:
       BalsaModuleRefused: [{namespace: a, module: kv, by: trial}]
+
+  - name: the room for opaque keys is full, lasts 13 hours, or has had a short burst
+    interval: 1m
+    input_series:
+      - {series: 'balsa_opaque_keys_full_seconds{namespace="a",pod="balsa-0"}', values: 0+0x120}
+      - {series: 'balsa_opaque_keys_full_seconds{namespace="b",pod="balsa-0"}', values: 46800x120}
+      - {series: 'balsa_opaque_keys_full_seconds{namespace="c",pod="balsa-0"}', values: 31536000x116 3600x3}
+    alert_rule_test:
+      BalsaOpaqueKeysFull: [{namespace: a}]
 
   - name: an archive that is current, stuck, empty, or no longer configured
     interval: 1m

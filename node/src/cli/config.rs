@@ -205,6 +205,7 @@ mod tests {
         migrate_bytes = "64 MiB"                          # default; replicated
         migrate_fuel = 2000000000                         # default; replicated
         migrate_writes = 100000                           # default; replicated
+        opaque_keys_bytes = "1 GiB"                       # default; replicated
         query_fuel = 200000000                            # default; replicated
 
         [log]

@@ -176,8 +176,8 @@ impl<R: Protocol> Request<R> {
         self
     }
 
-    /// Names the idempotency key, such as `renewal-17-3`, in place of a random one. If the command
-    /// runs again after a restore, the target then recognizes the request.
+    /// Names the idempotency key, such as `renewal-17-3`, in place of a generated one. If any
+    /// command sends this request again after a restore, the target then recognizes it.
     ///
     /// It has 1 to 128 letters, digits or `-_:`, and begins with a letter or digit. The target gets
     /// it as it is, so it must differ from the keys of all other senders with the same account.

@@ -21,6 +21,10 @@ pub const APPLY_VERSION: u32 = 14;
 /// which a cluster upgrades node by node. Entries of older versions are only replayed.
 pub const OLDEST_APPLY_VERSION: u32 = 13;
 
+/// The first apply version that remembers opaque keys beyond the window, and knows which keys a
+/// restore has lost.
+pub const LATE_RETRIES_APPLY_VERSION: u32 = 14;
+
 /// Why a guest was stopped. Deterministic: replicated as this number; the text that goes with it is
 /// one node's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, prost::Enumeration)]
@@ -204,7 +208,7 @@ pub enum Refusal {
     /// A node received the call before the window, so another attempt of it may be forgotten.
     #[error(
         "the call was under way for longer than its idempotency key is kept, and may have been \
-         applied; read the state, since a retry would run again"
+         applied; read the state before you send it again"
     )]
     Overdue = 27,
     /// The caller has no such sequence: it has expired, was evicted, or is from before a restore.
@@ -213,12 +217,26 @@ pub enum Refusal {
          of this command may have been applied"
     )]
     SequenceForgotten = 28,
-    /// The command of a sequence has succeeded, and its response is no longer kept.
+    /// The command has succeeded, and its response is no longer kept.
     #[error(
-        "an earlier attempt of this command has succeeded, but its response was too large to \
-         keep; do not send the command again"
+        "an earlier attempt of this command has succeeded, but its response is no longer kept; do \
+         not send the command again"
     )]
     ResponseForgotten = 29,
+    /// The room cannot hold the caller's opaque keys for the minimum.
+    #[error(
+        "this caller's idempotency keys fill the room for keys that are no UUIDv7, so the command \
+         was not run; use UUIDv7 keys, raise limits.opaque_keys_bytes, or shorten \
+         limits.opaque_keys_min_ms"
+    )]
+    OpaqueKeysFull = 30,
+    /// The key is unknown, and older than the last restore or recovery.
+    #[error(
+        "the idempotency key is from before the cluster was restored, so the outcome is unknown: \
+         the command may have run and sent its effects, and then been lost; check that before you \
+         send it with a new key"
+    )]
+    KeyLost = 31,
 }
 
 impl Refusal {
@@ -390,7 +408,7 @@ mod tests {
 
     #[test]
     fn trap_classes_and_refusals_are_read_back_from_their_numbers() {
-        assert_eq!((TrapClass::all().count(), Refusal::all().count()), (14, 29));
+        assert_eq!((TrapClass::all().count(), Refusal::all().count()), (14, 31));
         assert!(TrapClass::all().all(|class| TrapClass::from_number(class as u32) == Some(class)));
         assert_eq!((TrapClass::from_number(0), Refusal::from_number(0)), (None, None));
     }

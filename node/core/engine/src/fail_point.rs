@@ -53,6 +53,14 @@ pub enum FailPoint {
     UncomparedIndex,
     /// A rehearsal runs no step of a migration.
     UnrehearsedMigration,
+    /// An opaque key runs again after the window.
+    LateRetryRuns,
+    /// A UUIDv7 that a restore has lost runs again.
+    LostKeyRuns,
+    /// A command that runs again after a restore gives its effects new keys.
+    RandomEffectKey,
+    /// An effect is sent again at any age.
+    OverdueEffectSent,
 }
 
 static ON: OnceLock<FailPoint> = OnceLock::new();

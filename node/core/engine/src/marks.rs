@@ -82,6 +82,9 @@ marks! {
     LeaderlessRefusal "call refused without a leader",
     CallOverdue "overdue call refused",
     KeysEvicted "expired keys deleted",
+    FingerprintEvicted "fingerprint of a key evicted",
+    LateRetryRefused "late retry of an opaque key refused",
+    LostKeyRefused "key from before a restore refused",
     AnswerHeld "answer of an effect held",
 
     // Members

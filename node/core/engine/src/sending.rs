@@ -6,7 +6,12 @@ use std::fmt;
 use balsa_protocol::command::{Answer, Effect, Target};
 use balsa_sdk::Code;
 
+use crate::fail_point::FailPoint;
 use crate::state_machine::View;
+
+/// The default of `key_lifetime_ms`. Most services keep an idempotency key for 24 hours, and one
+/// hour is left for wrong clocks and slow networks.
+pub const KEY_LIFETIME_MS: u64 = 23 * 3_600_000;
 
 /// Why an effect is given up that is no longer wanted.
 pub const WITHDRAWN: &str = "the module has withdrawn the effect";
@@ -101,11 +106,20 @@ pub fn is_conclusive(status: u32) -> bool {
     !matches!(status, 300..400 | 499)
 }
 
+/// Whether `status` can mean that the target has the effect's key from another request. That happens
+/// if a lost command runs again with new ids, so for as long as a target has keys from before the
+/// last restore.
+pub fn may_reject_a_repeat(view: &View, key_lifetime_ms: u64, status: u32) -> bool {
+    const STATUSES: [u32; 5] =
+        [400, 409, 422, Code::InvalidArgument as u32, Code::AlreadyExists as u32];
+    STATUSES.contains(&status) && view.restored_ago_ms().is_some_and(|ms| ms < key_lifetime_ms)
+}
+
 /// Why the target could act twice on an effect that may have arrived `age_ms` ago.
 pub fn why_not_again(
     view: &View,
     target: &Target,
-    key_lifetime_ms: Option<u64>,
+    key_lifetime_ms: u64,
     effect: &Effect,
     age_ms: u64,
 ) -> Option<NotAgain> {
@@ -116,7 +130,8 @@ pub fn why_not_again(
     if effect.intent.is_some() || target.at_most_once {
         return Some(NotAgain::AtMostOnce);
     }
-    (age_ms.saturating_add(target.timeout_ms) >= key_lifetime_ms?).then_some(NotAgain::TooLate)
+    let is_too_late = age_ms.saturating_add(target.timeout_ms) >= key_lifetime_ms;
+    (is_too_late && !FailPoint::OverdueEffectSent.is_on()).then_some(NotAgain::TooLate)
 }
 
 /// What to log in place of giving such an effect up, if a restore may have repeated it. Nobody knows

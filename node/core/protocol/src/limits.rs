@@ -63,6 +63,8 @@ pub const RECENT_EDITS_MAX: usize = 256;
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 /// How far a UUIDv7 may be in the future, for clients with wrong clocks.
 pub const KEY_AHEAD_MAX_MS: u64 = 600_000;
+/// For how long a new cluster remembers an opaque idempotency key at least, as payment services do.
+pub const OPAQUE_KEYS_MIN_MS: u64 = 24 * 60 * 60 * 1000;
 /// A full gRPC method path.
 pub const METHOD_BYTES_MAX: usize = 512;
 /// A reply up to this size needs a row of the idempotency table and nothing else; above it the byte
@@ -244,9 +246,12 @@ macro_rules! replicated {
         impl From<Replicated> for command::Limits {
             fn from(limits: Replicated) -> Self {
                 let mut limits = Self { $($limit: limits.$limit,)* };
-                // This one came later: zero keeps the row, and with it the state's hash, the same.
+                // These came later: zero keeps the row, and with it the state's hash, the same.
                 if limits.command_write_bytes == Replicated::default().command_write_bytes {
                     limits.command_write_bytes = 0;
+                }
+                if limits.opaque_keys_bytes == Replicated::default().opaque_keys_bytes {
+                    limits.opaque_keys_bytes = 0;
                 }
                 limits
             }
@@ -267,6 +272,11 @@ replicated! {
     idempotency_keys: 1_000_000,
     /// A reply above [`SMALL_REPLY_BYTES`] is kept only while all rows stay below this.
     idempotency_bytes: 512 * 1024 * 1024,
+    /// For how long an opaque key is remembered at least. 0: [`OPAQUE_KEYS_MIN_MS`], or the window in
+    /// a cluster that has begun before apply version 14.
+    opaque_keys_min_ms: 0,
+    /// The room for such keys in the state file: an eighth of the volume of `k8s/base`.
+    opaque_keys_bytes: 1024 * 1024 * 1024,
     /// Fuel of one `balsa_init` or `balsa_migrate`: it stalls all commands while it runs.
     migrate_fuel: 2_000_000_000,
     /// Rows that it may write. They are held in memory until it ends, on the smallest node too.

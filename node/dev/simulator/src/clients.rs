@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use balsa_client::{Call, Cause, Client, Error, Kind, Read, Stream};
+use balsa_engine::command::Refusal;
 use futures::{StreamExt, stream};
 use rand::{random, random_bool, random_range};
 use tokio::task::{JoinSet, spawn_local};
@@ -18,7 +19,7 @@ use crate::kernel::{self, NODES_MAX};
 use crate::module::{APPEND, APPEND_MANY, BOOKS, FOLLOW, LAST, Line, SINGLE, STREAMED, request};
 use crate::report::{count, fail};
 use crate::world::{World, true_time_ms};
-use crate::{faults, scraps, sequences};
+use crate::{faults, observer, scraps, sequences};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// Far longer than a node without faults takes to send a change that it has applied.
@@ -62,8 +63,13 @@ pub(crate) fn was_not_applied(world: &World, error: &Error, seen: u64) -> bool {
         Some("UNKNOWN_METHOD") => world.scenario.has_effects && seen == 0,
         _ => reason == Some("NO_MODULE"),
     };
+    let is_lost = is_refusal(error, Refusal::KeyLost);
+    // The log of a recovered cluster begins at the time in microseconds.
+    let is_from_before_a_recovery = || observer::may_recover() && seen <= kernel::EPOCH;
     match error {
         Error::OutcomeUnknown { .. } => false,
+        _ if is_lost && is_from_before_a_recovery() => false,
+        _ if is_lost => fail("a key counts as lost, but no recovery has followed it"),
         Error::Refused(_) if is_forgotten(error) && world.scenario.forgets_keys() => false,
         Error::Unavailable { .. } | Error::Interrupted(_) => true,
         Error::Refused(refusal) if is_explained(refusal.reason.as_deref()) => true,
@@ -71,9 +77,14 @@ pub(crate) fn was_not_applied(world: &World, error: &Error, seen: u64) -> bool {
     }
 }
 
-/// Whether the key of a command has expired, so that its outcome is unknown.
+/// Whether the key of a command has expired, so that the command may have been applied.
 pub(crate) fn is_forgotten(error: &Error) -> bool {
     matches!(error, Error::Refused(it) if it.reason.as_deref() == Some("KEY_FORGOTTEN"))
+}
+
+/// Whether an error is this refusal. Several have the same reason, and differ only in their words.
+pub(crate) fn is_refusal(error: &Error, refusal: Refusal) -> bool {
+    matches!(error, Error::Refused(it) if it.message.contains(&refusal.to_string()))
 }
 
 /// A key that is a UUIDv7 or, if no retry can outlast it, opaque.

@@ -47,7 +47,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-const BUGS: [(&str, FailPoint); 18] = [
+const BUGS: [(&str, FailPoint); 22] = [
     ("stale-read", FailPoint::StaleRead),
     ("no-step-down", FailPoint::NoStepDown),
     ("hung-leader", FailPoint::HungLeader),
@@ -66,6 +66,10 @@ const BUGS: [(&str, FailPoint); 18] = [
     ("lost-effect", FailPoint::LostEffect),
     ("effect-of-failure", FailPoint::EffectOfFailure),
     ("callee-not-undone", FailPoint::CalleeNotUndone),
+    ("late-retry-runs", FailPoint::LateRetryRuns),
+    ("lost-key-runs", FailPoint::LostKeyRuns),
+    ("random-effect-key", FailPoint::RandomEffectKey),
+    ("overdue-effect-sent", FailPoint::OverdueEffectSent),
 ];
 
 /// Simulates a Balsa cluster under faults, and checks what its clients see

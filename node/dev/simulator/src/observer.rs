@@ -18,7 +18,7 @@ use crate::report::{count, fail};
 use crate::versions;
 
 /// Paths that a cluster without faults takes all the time.
-const COMMON: [Mark; 2] = [Mark::LogTrimmed, Mark::KeysEvicted];
+const COMMON: [Mark; 3] = [Mark::LogTrimmed, Mark::KeysEvicted, Mark::LateRetryRefused];
 
 #[derive(Default)]
 struct Known {
@@ -132,6 +132,11 @@ pub(crate) fn is_copy(node: usize) -> bool {
 /// From now on, a node may recover the cluster, and the others may give up their ids.
 pub(crate) fn allow_recovery() {
     with(|known| known.may_recover = true);
+}
+
+/// Whether the operator has confirmed a recovery.
+pub(crate) fn may_recover() -> bool {
+    with(|known| known.may_recover)
 }
 
 /// A majority of the volumes is gone, and with it what their nodes have promised.

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use balsa_client::{Call, Client, Error, Kind};
+use balsa_engine::command::LATE_RETRIES_APPLY_VERSION;
 use futures::future::join_all;
 use prost::Message;
 use rand::{random, random_range};
@@ -13,10 +14,10 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::clients::{is_forgotten, pause, was_not_applied};
 use crate::cluster::CLIENT_PORT;
-use crate::faults;
 use crate::module::{SCRAP, Scrap, request};
 use crate::report::{count, fail};
 use crate::world::World;
+use crate::{faults, versions};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 /// Rows of a round. Together they outweigh the books of most seeds.
@@ -88,13 +89,17 @@ async fn retry_at_the_edge(world: Rc<World>) {
         if is_opaque {
             call.kind = Kind::Command { key: format!("edge-{}", random::<u64>()) };
         }
+        // On a full disk, an upgraded cluster keeps opaque keys only for the window.
+        let is_remembered = versions::applied() >= LATE_RETRIES_APPLY_VERSION
+            && !world.scenario.has(faults::Kind::FullDisk);
+        let may_expire = is_opaque && !is_remembered;
         let Ok(first) = send(&world, &client, &call).await else { continue };
         sleep_until(made + window - EDGE).await;
         pause(EDGE).await;
         match send(&world, &client, &call).await {
             Ok(again) if again == first => count("calls", "retry at the edge replayed"),
             Ok(again)
-                if is_opaque && again.time_ms >= first.time_ms + window.as_millis() as u64 =>
+                if may_expire && again.time_ms >= first.time_ms + window.as_millis() as u64 =>
             {
                 count("calls", "retry of an expired opaque key");
             }
@@ -105,7 +110,7 @@ async fn retry_at_the_edge(world: Rc<World>) {
                 if has_time && made.elapsed() < window - EDGE / 2 {
                     fail(format!("a key is forgotten after {:?}", made.elapsed()));
                 }
-                count("calls", "retry of an expired UUIDv7 refused");
+                count("calls", "retry of an expired key refused");
             }
             Err(_) => {}
         }

@@ -6,7 +6,7 @@
 use std::process::Command;
 
 /// The bugs that random seeds find, and words of the failures that each can cause.
-const BUGS: [(&str, &[&str]); 13] = [
+const BUGS: [(&str, &[&str]); 14] = [
     ("copy-votes", &["a copy takes part"]),
     ("stale-read", &["a stale read"]),
     ("pinned-log", &["bytes of log"]),
@@ -26,6 +26,7 @@ const BUGS: [(&str, &[&str]); 13] = [
     ),
     ("early-checkpoint", &["the log was synced up to"]),
     ("forgotten-key", &["applied twice"]),
+    ("late-retry-runs", &["applied twice"]),
     ("missed-wake-up", &["does not send line", "stays old", "lines at"]),
     ("unnoticed-loss", &["has acknowledged", "has forgotten term"]),
     ("no-log-repair", &["has ended without a cause"]),
@@ -43,8 +44,17 @@ const BUGS_OF_EFFECTS: [(&str, &[&str]); 5] = [
     ("callee-not-undone", &["writes of a failed callee"]),
 ];
 
+/// The bugs of late retries, each with the scenario that finds it, and words of its failure.
+const BUGS_OF_RETRIES: [(&str, &str, &str); 4] = [
+    ("late-retry-runs", "no_retry_runs_again", "applied twice"),
+    ("lost-key-runs", "no_retry_charges_twice", "has run again"),
+    ("random-effect-key", "no_retry_charges_twice", "has two keys"),
+    ("overdue-effect-sent", "an_effect_is_sent_again", "is done twice"),
+];
+
 /// Paths that take many hundred random seeds. Written scenarios reach them.
 const RARE: &[&str] = &[
+    "fingerprint of a key evicted",
     "forgotten learner joins again",
     "joint membership completed",
     "lost entries fetched without a leader",
@@ -121,8 +131,8 @@ mod fixed {
         use super::*;
 
         scenarios!(
-            archives, copies, disks, keys, laggards, links, live, log, members, space, starts,
-            time, trials
+            archives, copies, disks, keys, laggards, links, live, log, members, retries, space,
+            starts, time, trials
         );
     }
 
@@ -171,6 +181,14 @@ mod long {
     fn each_bug_of_calls_and_effects_is_found() {
         for (bug, words) in BUGS_OF_EFFECTS {
             finds(bug, &["1-200", "--effects"], words);
+        }
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn each_bug_of_late_retries_is_found_by_its_scenario() {
+        for (bug, scenario, words) in BUGS_OF_RETRIES {
+            finds(bug, &["1", "--scenario", scenario], &[words]);
         }
     }
 

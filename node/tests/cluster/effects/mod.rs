@@ -5,6 +5,7 @@ mod booking;
 mod callees;
 mod charges;
 mod handlers;
+mod late_retries;
 mod ledgers;
 mod named_keys;
 mod needs;

@@ -8,6 +8,7 @@
 
 mod batches;
 mod club;
+mod gifts;
 mod model;
 mod nodes;
 mod old_keys;
@@ -49,7 +50,7 @@ const FEATURES: [&str; 13] = [
     "live query",
 ];
 /// Each must happen.
-const RARE: [&str; 16] = [
+const RARE: [&str; 25] = [
     "middle of a migration",
     "failed rehearsal",
     "corrected row",
@@ -66,6 +67,15 @@ const RARE: [&str; 16] = [
     "higher counter",
     "lower counter",
     "counter raised by rows",
+    "retry replayed",
+    "opaque key refused after hours",
+    "opaque key refused after days",
+    "UUIDv7 refused after hours",
+    "UUIDv7 refused after days",
+    "lost UUIDv7 refused",
+    "lost opaque key runs again",
+    "gift sent again after hours",
+    "overdue gift listed",
 ];
 /// Features meet if they are among so many events in a row.
 const NEAR: usize = 6;
@@ -109,7 +119,7 @@ impl Stage {
         for at in 0..steps.len() {
             world.take(&mut self.host, &steps[at]).inspect_err(|_| steps.truncate(at + 1))?;
         }
-        Ok(world.events)
+        Ok(world.into_events())
     }
 
     /// A few steps that fail in the same way, in words.
@@ -174,12 +184,16 @@ mod long {
     use super::*;
 
     const SEEDS: Range<u64> = 0..150;
-    const BUGS: [(FailPoint, &str); 5] = [
+    const BUGS: [(FailPoint, &str); 9] = [
         (FailPoint::UnmigratedImport, "the list differs"),
         (FailPoint::UncomparedIndex, "an address is taken twice"),
         (FailPoint::KeyByPosition, "charged twice, under another key"),
         (FailPoint::AgeFromRestore, "charged twice, under a forgotten key"),
         (FailPoint::UnrehearsedMigration, "a migration would stop"),
+        (FailPoint::LateRetryRuns, "a retry is not recognized"),
+        (FailPoint::LostKeyRuns, "a lost command is not refused"),
+        (FailPoint::RandomEffectKey, "charged twice, under another key: gift"),
+        (FailPoint::OverdueEffectSent, "charged twice, under a forgotten key"),
     ];
 
     #[test]

@@ -6,6 +6,9 @@ use super::club::Member;
 
 pub(super) const TRIAL_MS: u32 = 40_000;
 pub(super) const KEY_LIFETIME_MS: u64 = 150_000;
+pub(super) const HOUR_MS: u64 = 3_600_000;
+/// The provider keeps the keys of gifts for as long as most real services do.
+pub(super) const GIFT_KEY_LIFETIME_MS: u64 = 24 * HOUR_MS;
 const PERIOD_MS: u64 = 60_000;
 /// The ids of new members follow this one, unless an import sets the counter first.
 pub(super) const ID_BEFORE_THE_FIRST: u64 = 1_000_000;
@@ -35,7 +38,9 @@ pub(super) struct Club {
     /// When each trial ends.
     pub(super) trials: BTreeMap<u64, u64>,
     pub(super) next_bill_ms: u64,
-    /// The charges and other requests that timers and handlers have asked for.
+    /// When the command of each gift has run.
+    pub(super) gifts: BTreeMap<u64, u64>,
+    /// The charges and other requests that commands, timers and handlers have asked for.
     pub(super) owed: BTreeSet<String>,
     /// The receipts of answers that wait for the end of the migration.
     pub(super) held: BTreeSet<String>,
@@ -95,6 +100,11 @@ impl Club {
         }
     }
 
+    pub(super) fn donate(&mut self, id: u64, now_ms: u64) {
+        self.gifts.insert(id, now_ms);
+        self.owed.insert(format!("gift {id}"));
+    }
+
     /// The provider has confirmed a charge. The charge of a trial gets a receipt.
     pub(super) fn answer(&mut self, charge: &str) {
         let receipts = if self.is_migrating() { &mut self.held } else { &mut self.owed };
@@ -143,6 +153,10 @@ impl Club {
     }
 }
 
+pub(super) fn is_gift(charge: &[u8]) -> bool {
+    charge.starts_with(b"gift")
+}
+
 /// A payment service that forgets idempotency keys. No restore concerns it.
 #[derive(Default)]
 pub(super) struct Provider {
@@ -153,7 +167,9 @@ pub(super) struct Provider {
 impl Provider {
     pub(super) fn receive(&mut self, key: &str, charge: &str, now_ms: u64) -> Result<(), String> {
         let first_ms = self.first_ms.get(key);
-        if first_ms.is_some_and(|first_ms| now_ms < first_ms + KEY_LIFETIME_MS) {
+        let kept_ms =
+            if is_gift(charge.as_bytes()) { GIFT_KEY_LIFETIME_MS } else { KEY_LIFETIME_MS };
+        if first_ms.is_some_and(|first_ms| now_ms < first_ms + kept_ms) {
             return Ok(());
         }
         if !self.charged.insert(charge.into()) {

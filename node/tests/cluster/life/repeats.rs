@@ -4,11 +4,11 @@ use balsa_engine::wasm::on_a_deep_stack;
 use balsa_host::{Host, Mark};
 
 use super::club::{Member, Members};
+use super::model::HOUR_MS;
 use super::steps::IDS;
 use super::{Stage, world};
 
 const MINUTE_MS: u64 = 60_000;
-const HOUR_MS: u64 = 60 * MINUTE_MS;
 
 fn with_the_club(test: impl FnOnce(&mut Host, &Mark) + Send) {
     on_a_deep_stack(|| {

@@ -6,7 +6,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::club::Member;
-use super::model::{KEY_LIFETIME_MS, UNLUCKY_CENTS};
+use super::model::{HOUR_MS, KEY_LIFETIME_MS, UNLUCKY_CENTS};
 
 const LENGTH: usize = 70;
 /// Neither these ids nor these addresses are near an end of the founders'.
@@ -48,6 +48,12 @@ pub(super) enum Step {
     /// The same, and the restored cluster is backed up before its overdue timers run.
     RestoreAndBackup(u64),
     Pass(u64),
+    /// Of so many milliseconds. An hour without timers follows, after which keys expire again.
+    Outage(u64),
+    /// One gift with each kind of idempotency key.
+    Donate,
+    /// Sends the commands of all gifts again.
+    Retry,
     /// Sends the effects. If true, their responses are lost.
     Send(bool),
     Follow,
@@ -109,7 +115,12 @@ pub(super) fn of_seed(seed: u64) -> Vec<Step> {
         steps.insert(dice.random_range(0..=cents_from), Step::SetQuota);
     }
 
+    for step in [Step::Donate, Step::Donate, Step::Retry, Step::Retry, Step::Retry] {
+        steps.insert(dice.random_range(0..steps.len()), step);
+    }
+
     steps.extend([Step::Pass(3_000), Step::Send(false), Step::Follow]);
+    steps.extend(story_of_late_retries(seed));
     steps
 }
 
@@ -117,7 +128,8 @@ fn join(mail: &str) -> Step {
     Step::Put(Member { id: 0, mail: mail.into(), cents: 0 })
 }
 
-// A story is a sequence that the dice would seldom throw. Each seed has two, among its other steps.
+// A story is a sequence that the dice would seldom throw. Each seed has two among its other steps,
+// and one at its end.
 
 fn story_of_a_counter(seed: u64) -> Vec<Step> {
     let import = match seed % 3 {
@@ -138,4 +150,15 @@ fn story_of_restores(seed: u64) -> Vec<Step> {
     let restore = Step::Restore(KEY_LIFETIME_MS);
     let rest = [join("new-c"), Step::Send(false), restore, join("new-d"), Step::Send(false)];
     first.into_iter().chain(rest).collect()
+}
+
+fn story_of_late_retries(seed: u64) -> Vec<Step> {
+    use Step::{Backup, Donate, Outage, Restore, Retry, Send};
+    if seed % 4 < 2 {
+        // The responses are lost, so the charges still wait after each outage.
+        let hours = [Donate, Send(true), Outage(3 * HOUR_MS), Retry, Send(true)];
+        hours.into_iter().chain([Outage(48 * HOUR_MS), Retry, Send(false)]).collect()
+    } else {
+        vec![Backup, Donate, Send(false), Restore(3 * HOUR_MS), Retry, Donate, Send(false)]
+    }
 }

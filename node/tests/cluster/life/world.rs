@@ -4,15 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use balsa_engine::command::Refusal;
+use balsa_engine::sending;
 use balsa_engine::state_machine::ReadSet;
 use balsa_host::{Activation, Answer, Call, Code, Host, Mark, Outcome, entries, why};
-use balsa_protocol::command::{Activate, EffectState, ModuleLimits, Response};
+use balsa_protocol::command::{Activate, Effect, EffectState, ModuleLimits, Response};
 use bytes::Bytes;
 use prost::Message;
 use tempfile::TempDir;
 
 use super::club::{Member, Members, path};
-use super::model::{Club, ID_BEFORE_THE_FIRST, KEY_LIFETIME_MS, Provider, TRIAL_MS, Unit};
+use super::gifts::Donors;
+use super::model::{
+    Club, HOUR_MS, ID_BEFORE_THE_FIRST, KEY_LIFETIME_MS, Provider, TRIAL_MS, Unit, is_gift,
+};
 use super::steps::{MAILS, Step};
 use super::tables;
 
@@ -40,6 +44,7 @@ pub(super) struct World<'a> {
     versions: &'a [Code],
     club: Club,
     provider: Provider,
+    donors: Donors,
     given_ids: BTreeSet<u64>,
     /// The event of the last import of a counter. It counts once the next id shows its effect.
     counter_event: Option<&'static str>,
@@ -52,7 +57,7 @@ pub(super) struct World<'a> {
     /// The last result of a live query, and what it has read.
     live: Option<(Outcome, ReadSet)>,
     /// What has taken effect, in order. Refused steps are not among them.
-    pub(super) events: Vec<&'static str>,
+    events: Vec<&'static str>,
 }
 
 struct Backup {
@@ -88,10 +93,20 @@ impl<'a> World<'a> {
         Self { versions, club, ..Self::default() }
     }
 
+    /// Those of gifts come last, so that they separate no features.
+    pub(super) fn into_events(self) -> Vec<&'static str> {
+        self.events.into_iter().chain(self.donors.events).collect()
+    }
+
     pub(super) fn take(&mut self, host: &mut Host, step: &Step) -> Verdict {
         let (acted, written) = host.with_written(|host| self.act(host, step));
         host.take_runs();
         acted?;
+        // Gifts change no row, and the comparisons take most of the time.
+        if matches!(step, Step::Donate | Step::Retry) {
+            return Ok(());
+        }
+
         self.compare_rows(host)?;
         self.compare_lookups(host)?;
         self.compare_usage(host)?;
@@ -127,6 +142,13 @@ impl<'a> World<'a> {
             Step::Restore(ms) => self.restore(host, *ms, false)?,
             Step::RestoreAndBackup(ms) => self.restore(host, *ms, true)?,
             Step::Pass(ms) => self.pass(host, *ms)?,
+            Step::Outage(ms) => {
+                host.outage(*ms).unwrap();
+                host.advance_within(HOUR_MS, 0).unwrap();
+                self.outage_at = host.index();
+            }
+            Step::Donate => self.donors.donate(host, &mut self.club)?,
+            Step::Retry => self.donors.retry(host, &mut self.club)?,
             Step::Send(loses) => self.send(host, *loses)?,
             Step::Follow => self.follow(host)?,
         }
@@ -461,7 +483,10 @@ impl<'a> World<'a> {
     fn attempt_all(&mut self, host: &mut Host, loses: bool) -> Verdict {
         let text = |body: &Bytes| String::from_utf8(body.to_vec()).unwrap();
         for effect in host.effects().unwrap() {
-            host.withhold(&effect, Some(KEY_LIFETIME_MS)).unwrap();
+            let is_withheld = withhold(host, &effect);
+            if is_gift(&effect.body) {
+                self.donors.judge_charge(host, &effect, is_withheld)?;
+            }
         }
         for held in host.queued(EffectState::Held).unwrap().into_iter().filter(|it| it.is_in_doubt)
         {
@@ -480,10 +505,7 @@ impl<'a> World<'a> {
 
         for effect in host.effects().unwrap() {
             let charge = text(&effect.body);
-            ensure!(
-                !host.withhold(&effect, Some(KEY_LIFETIME_MS)).unwrap(),
-                "held again: {charge}"
-            );
+            ensure!(!withhold(host, &effect), "held again: {charge}");
             ensure!(self.club.owed.contains(&charge), "charged without a cause: {charge}");
             self.provider.receive(&effect.key, &charge, host.now_ms())?;
             let response = Answer::Response(Response { status: 200, ..Response::default() });
@@ -595,6 +617,13 @@ impl Follower {
     }
 }
 
+/// The target of gifts has the default of `key_lifetime_ms`.
+fn withhold(host: &mut Host, effect: &Effect) -> bool {
+    let lifetime_ms =
+        if is_gift(&effect.body) { sending::KEY_LIFETIME_MS } else { KEY_LIFETIME_MS };
+    host.withhold(effect, lifetime_ms).unwrap()
+}
+
 fn quota(max_bytes: u64) -> Option<ModuleLimits> {
     Some(ModuleLimits { max_bytes: Some(max_bytes), ..ModuleLimits::default() })
 }
@@ -603,7 +632,7 @@ fn stored_bytes(host: &Host) -> u64 {
     host.rows("club").unwrap().iter().map(|(key, value)| (key.len() + value.len()) as u64).sum()
 }
 
-fn call_of(method: &str, request: &impl Message) -> Call {
+pub(super) fn call_of(method: &str, request: &impl Message) -> Call {
     Call { method: path(method), request: request.encode_to_vec().into(), ..Call::default() }
 }
 

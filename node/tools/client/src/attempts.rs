@@ -113,6 +113,10 @@ impl<'a> Attempts<'a> {
         self.last_cause = failure.cause;
         let Retry { may_have_run, pushback, leader } = match (failure.verdict, &self.key) {
             (Ok(retry), _) => retry,
+            // This also settles the attempts before.
+            (Err(Error::Refused(refusal)), _) if refusal.has_succeeded => {
+                return Err(Error::Refused(refusal));
+            }
             // An opaque key must work with any clock.
             (Err(error), _) if self.has_wrong_clock(&error) => {
                 self.tells_time = false;

@@ -142,6 +142,8 @@ pub struct Rejection {
     pub reason: Option<String>,
     /// Whether the node has refused a caller that has proved no name.
     pub is_anonymous: bool,
+    /// Whether the node knows that an earlier attempt has succeeded, but no longer has its response.
+    pub has_succeeded: bool,
     /// The module's details.
     pub details: Vec<Any>,
     /// Whether this is the stored answer to an earlier attempt.
@@ -256,7 +258,10 @@ fn rejection(status: &Status, info: Option<ErrorInfo>) -> Box<Rejection> {
     let is_anonymous = info.as_ref().is_some_and(|info| {
         anonymous::is_refused(&info.reason, info.metadata.contains_key(anonymous::FACT))
     });
+    let outcome = info.as_ref().and_then(|info| info.metadata.get("outcome"));
+    let has_succeeded = outcome.is_some_and(|outcome| outcome == "succeeded");
     Box::new(Rejection {
+        has_succeeded,
         code: status.code(),
         message: message.into(),
         reason: info.map(|info| info.reason),

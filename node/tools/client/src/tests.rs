@@ -120,6 +120,19 @@ async fn a_retry_says_when_the_command_may_have_run_first() {
 }
 
 #[tokio::test]
+async fn a_success_whose_response_is_gone_is_not_reported_as_an_unknown_outcome() {
+    let node = FakeNode::start(|asked| match asked.attempt {
+        0 => Err(refuse(Code::Unknown, "OUTCOME_UNKNOWN", &[])),
+        _ => Err(refuse(Code::FailedPrecondition, "KEY_FORGOTTEN", &[("outcome", "succeeded")])),
+    })
+    .await;
+    let kind = Kind::Command { key: "order-17".into() };
+    let call = Call { path: PATH.into(), request: "".into(), kind };
+    let error = node.client().call_as_one(&call).await.unwrap_err();
+    assert!(matches!(&error, Error::Refused(it) if it.has_succeeded), "{error}");
+}
+
+#[tokio::test]
 async fn an_opaque_key_works_with_a_wrong_clock() {
     let node = FakeNode::start(|asked| match asked.text("balsa-first-sent-ms") {
         Some(_) => Err(refuse(Code::FailedPrecondition, "KEY_FORGOTTEN", &[])),

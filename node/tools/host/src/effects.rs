@@ -77,11 +77,7 @@ impl Host {
 
     /// Before an attempt: gives a waiting effect up, or holds it, if its target could act twice.
     /// Returns whether it has.
-    pub fn withhold(
-        &mut self,
-        effect: &pb::Effect,
-        key_lifetime_ms: Option<u64>,
-    ) -> Result<bool, Error> {
+    pub fn withhold(&mut self, effect: &pb::Effect, key_lifetime_ms: u64) -> Result<bool, Error> {
         let Some(since_ms) = self.arrived_since(effect) else { return Ok(false) };
         let (target, age_ms) = (self.target_of(effect), self.now_ms().saturating_sub(since_ms));
         let why = sending::why_not_again(&self.view(), &target, key_lifetime_ms, effect, age_ms);

@@ -41,7 +41,7 @@ export async function command<T>(nodes: Nodes, call: Unary<T>, own?: Keys): Prom
   const givenKey = new Headers(call.headers).get("idempotency-key");
   if (givenKey !== null && !hasTime(givenKey) && !givenKey.startsWith("sequence ")) {
     const why = `the idempotency-key ${JSON.stringify(givenKey)} is not a UUIDv7`;
-    const advice = "so a late retry would run again; take one from newKey() of the cluster";
+    const advice = "so a retry after a restore could run again; take one from newKey() of the cluster";
     throw new ConnectError(`${why}, ${advice}`, Code.InvalidArgument);
   }
   const keys = own ?? oneKey(nodes, call.path, givenKey);

@@ -33,7 +33,6 @@ use super::{StateMachine, View, alarms, effects, footprints, settings};
 use crate::command::{APPLY_VERSION, Outcome, Refusal, Reply, TrapClass};
 use crate::fail_point::FailPoint;
 use crate::guest_log;
-use crate::marks::Mark;
 use crate::policy::Caller;
 use crate::storage::keys::Key;
 use crate::wasm::{Call, CallResult, Context, HostFault, MethodKind, Module};
@@ -168,7 +167,7 @@ impl StateMachine {
                 "entry {index} is of a kind that this balsa does not know; upgrade this node"
             ))
         })?;
-        self.use_version(command.apply_version, fold)?;
+        self.use_version(command.apply_version, &command.random, fold)?;
         self.begin_budget(command.budget_bytes);
         self.advance_time(command.time_ms, command.clock_ms, &kind, fold)?;
         let context = <[u8; 32]>::try_from(&command.random[..])
@@ -211,12 +210,22 @@ impl StateMachine {
     }
 
     /// Notes the apply version of an entry, and prepares the state if that version is new.
-    fn use_version(&mut self, version: u32, fold: &mut Fold) -> Result<(), HostFault> {
+    fn use_version(
+        &mut self,
+        version: u32,
+        random: &[u8],
+        fold: &mut Fold,
+    ) -> Result<(), HostFault> {
         let has_evicted_before = self.evicts_sequences();
         self.view.progress.use_version(version);
         if self.evicts_sequences() && !has_evicted_before {
             self.review_sequences()?;
             self.merge(fold)?;
+        }
+
+        let progress = &self.view.progress;
+        if progress.has(Feature::LateRetries) && progress.fingerprints.is_none() {
+            self.begin_lineage(random)?;
         }
         Ok(())
     }
@@ -236,12 +245,21 @@ impl StateMachine {
         if progress.election.is_some() {
             progress.note_election();
         }
-        let rows_max = match kind {
-            pb::command::Kind::Tick(_) => sessions::EVICTED_PER_TICK,
-            _ => sessions::EVICTED_PER_ENTRY,
-        };
-        self.sessions.evict(&mut self.txn, progress, limits, rows_max)?;
+        if let Some(fingerprints) = &mut progress.fingerprints {
+            fingerprints.advance(limits, progress.forgotten_before_ms, self.sessions.now_ms());
+        }
+
         let is_tick = matches!(kind, pb::command::Kind::Tick(_));
+        let rows_max =
+            if is_tick { sessions::EVICTED_PER_TICK } else { sessions::EVICTED_PER_ENTRY };
+        self.sessions.evict(&mut self.txn, progress, limits, rows_max)?;
+        if is_tick {
+            self.sessions.evict_fingerprints(&mut self.txn, progress, limits)?;
+        }
+        // The entry that stands for a skipped one has no time.
+        if stamp_ms > 0 && progress.has(Feature::LateRetries) {
+            self.note_restore();
+        }
         if is_tick || self.view.progress.index().is_multiple_of(sequences::EXPIRY_EVERY) {
             self.expire_sequences()?;
         }
@@ -310,14 +328,12 @@ impl StateMachine {
         };
         let (slot, ran_at) = match verdict {
             None => (None, None),
-            Some(Verdict::New(_))
-                if (1..self.view.progress.forgotten_before_ms).contains(&call.received_ms) =>
-            {
-                Mark::CallOverdue.note();
-                return Ok(Reply::refused(Refusal::Overdue, None));
-            }
             Some(Verdict::New(slot)) => {
-                (Some(Memory::Key(slot.received_at(call.received_ms))), None)
+                let slot = slot.received_at(call.received_ms);
+                if let Some(refusal) = slot.why_too_late(&self.view.progress) {
+                    return Ok(Reply::refused(refusal, None));
+                }
+                (Some(Memory::Key(slot)), None)
             }
             Some(Verdict::InTurn(turn)) => (Some(Memory::Sequence(turn)), None),
             Some(Verdict::Again(first)) => (None, Some(first)),
@@ -337,7 +353,14 @@ impl StateMachine {
             return Ok(Reply::refused(Refusal::LacksMetadata, None));
         }
         let limits = self.view.limits_of(active);
+        let cause = match &slot {
+            Some(Memory::Key(slot)) if active.module.leads_to_effects() => {
+                slot.cause(&self.view.progress)
+            }
+            _ => None,
+        };
         let run = Call {
+            cause,
             caller: self.view.policy.caller(caller),
             claims: call.claims.clone(),
             metadata: call.metadata.clone(),

@@ -36,6 +36,11 @@ pub(super) struct Room {
 impl Room {
     pub(super) const UNLIMITED: Self = Self { budget_bytes: u64::MAX, spent_bytes: 0, growth: 0 };
 
+    /// Whether a disk is full.
+    pub(super) fn is_limited(self) -> bool {
+        self.budget_bytes < u64::MAX
+    }
+
     /// Whether its writes fit, with so many more bytes.
     pub(super) fn fits(self, bytes: u64) -> bool {
         let added = bytes.saturating_add_signed(self.growth);

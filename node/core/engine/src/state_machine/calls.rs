@@ -124,7 +124,9 @@ impl Calls {
         call.context.random = blake3::keyed_hash(&call.context.random, seed.as_flattened()).into();
         call.counts_equal_effects = active.counts_equal_effects;
         match &mut call.cause {
-            Some(cause) if active.counts_equal_effects => cause.pass_to_module(name),
+            Some(cause) if active.counts_equal_effects || cause.is_command => {
+                cause.pass_to_module(name)
+            }
             Some(cause) => cause.pass_to_place(seed.as_flattened()),
             None => {}
         }

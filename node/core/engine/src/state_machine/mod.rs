@@ -41,6 +41,7 @@
 //! | `progress` | the row that changes with every batch |
 //! | `versions` | what entries of older apply versions lack |
 //! | `gaps` | log indexes that restores have skipped |
+//! | `lineage` | what survives a restore, and when the last one was |
 //! | `repeats` | timers that run again after a restore |
 //! | `large_replies` | the memory that large replies of commands hold |
 //! | `rows` | rows as messages |
@@ -75,6 +76,7 @@ mod fork_file;
 mod gaps;
 mod history;
 mod large_replies;
+mod lineage;
 mod machine;
 mod module_lifecycle;
 mod modules;
@@ -114,7 +116,7 @@ pub use modules::{ActiveModule, Registry};
 pub use progress::Progress;
 pub use query::{QueryError, ReadSet, Reader, View};
 pub use sequences::{Place, SequenceKey};
-pub use sessions::{key_in_stream, quoted_key_ms};
+pub use sessions::{OpaqueKeys, key_in_stream, quoted_key_ms};
 pub use settings::clamp;
 pub use snapshot::{
     CHUNK_BYTES_MAX, Contents, Received, Receiver, Snapshot, SnapshotDecoder, SnapshotError,

@@ -8,7 +8,9 @@ use balsa_protocol::limits::Replicated;
 use balsa_protocol::raft::LogId;
 use prost::Message;
 
+use super::lineage::Restored;
 use super::rows;
+use super::sessions::{Fingerprints, OpaqueKeys};
 use super::versions::{BASE_VERSION, Feature};
 use crate::command::{APPLY_VERSION, OLDEST_APPLY_VERSION};
 use crate::storage::ReadView;
@@ -68,6 +70,12 @@ pub struct Progress {
     /// The number of [sequences](super::sequences).
     #[prost(uint64, tag = "15")]
     pub sequences: u64,
+    /// From apply version 14 on.
+    #[prost(message, optional, tag = "16")]
+    pub(super) fingerprints: Option<Fingerprints>,
+    /// From apply version 14 on, after a restore or a recovery.
+    #[prost(message, optional, tag = "17")]
+    pub(super) restored: Option<Restored>,
 }
 
 /// The last leader that has logged an entry with a time.
@@ -129,6 +137,14 @@ impl Progress {
         }
         let fitting = (KEY_BYTES_MAX * self.session_rows).checked_div(self.small_bytes);
         fitting.unwrap_or(KEYS_MAX).clamp(keys, KEYS_MAX)
+    }
+
+    /// The room for opaque idempotency keys. `None` before apply version 14.
+    pub fn opaque_keys(&self, limits: &Replicated) -> Option<OpaqueKeys> {
+        // Log time can be ahead of the clocks by which keys are judged.
+        let window_end_ms = self.forgotten_before_ms.saturating_add(limits.idempotency_window_ms);
+        let now_ms = if self.leap_until_ms == 0 { window_end_ms } else { self.time_ms };
+        Some(self.fingerprints.as_ref()?.report(limits, now_ms))
     }
 
     /// Log time without outages.

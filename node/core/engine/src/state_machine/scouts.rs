@@ -79,7 +79,7 @@ impl View {
         if !self.admits(caller, method) || self.is_backfilling(name) {
             return Ok(());
         }
-        sessions::read_ahead(&self.state, name, asked)?;
+        sessions::read_ahead(self, name, asked)?;
         let mut txn = Txn::new(self.state.clone());
         let mut call = Call {
             caller: self.policy.caller(caller),

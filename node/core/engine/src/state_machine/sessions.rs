@@ -13,11 +13,15 @@
 //! its row until its own time plus the window. Such keys are 36 characters, hyphenated, version 7,
 //! variant RFC 9562, upper or lower case. From apply version 5 on, they share rows: see [`packs`].
 //!
-//! **Opaque keys**, any other text, contain no time. Their rows live for the window, counted from
-//! when the command ran; a later retry runs again. Clients that use them must give up within the
-//! window. Nodes retry too, and an attempt can lie in a queue for any time. So all attempts of a
-//! call say when a node received it. None runs once that time is forgotten, and the row is not
-//! forgotten before.
+//! **Opaque keys**, any other text, contain no time. Their outcomes are kept for the window, counted
+//! from when the command ran. From apply version 14 on, a success is [remembered](opaque) for much
+//! longer; otherwise a later retry runs again. Nodes retry too, and an attempt can lie in a queue
+//! for any time. So all attempts of a call say when a node received it. None runs once that time is
+//! past the window, and the outcome is not forgotten before.
+//!
+//! **Restores** lose commands with their keys. From apply version 14 on, an unknown key from before
+//! the last restore is refused. An opaque key has no such time, so its command runs again, but has
+//! the same [`Cause`], and so gives its effects the same idempotency keys.
 //!
 //! **A UUIDv7 in quotes** has the row of an opaque key in all apply versions, so a retry finds it
 //! after an upgrade. From version 9 on, that row lasts until the key's time is forgotten, and
@@ -51,7 +55,10 @@
 //! row.
 
 mod expiring;
+mod fingerprints;
+mod opaque;
 mod packs;
+mod shares;
 mod uuid7;
 
 use std::ops::ControlFlow;
@@ -61,20 +68,24 @@ use balsa_protocol::limits::{KEY_AHEAD_MAX_MS, Replicated, SMALL_REPLY_BYTES};
 use prost::Message;
 
 use self::expiring::Expiring;
+use self::fingerprints::FINGERPRINT_BYTES;
+pub(super) use self::fingerprints::Fingerprints;
+use self::opaque::Reserved;
 use self::packs::{Packs, Place, period_of};
+pub use self::shares::OpaqueKeys;
 pub use self::uuid7::{key_in_stream, quoted_key_ms};
 use self::uuid7::{minted_ms, uuid_v7};
-use super::Progress;
 use super::budget::Room;
 use super::rows::{corrupt, decode};
 use super::versions::Feature;
+use super::{Progress, View};
 use crate::command::Refusal;
 use crate::fail_point::FailPoint;
 use crate::marks::Mark;
 use crate::policy::Caller;
 use crate::storage::keys::{self, Key};
 use crate::storage::{ReadView, Txn};
-use crate::wasm::HostFault;
+use crate::wasm::{Cause, HostFault};
 
 /// Rows deleted by an entry. More than one, so that the table shrinks at full load, where every
 /// entry may add one.
@@ -158,6 +169,8 @@ pub(super) struct Slot {
     /// As in a [`pb::Call`].
     received_ms: u64,
     room: Room,
+    /// For an opaque key, from apply version 14 on.
+    reserved: Option<Box<Reserved>>,
 }
 
 /// When the oldest row in `view` that is not forgotten was made, by its key's time or by log time.
@@ -184,11 +197,15 @@ pub(super) fn oldest_ms(view: &ReadView, progress: &Progress) -> Result<Option<u
     Ok(oldest)
 }
 
-/// Reads the row of an opaque key into the cache. Those of other keys are near each other.
-pub(super) fn read_ahead(view: &ReadView, module: &str, call: &pb::Call) -> Result<(), HostFault> {
+/// Reads the rows of an opaque key into the cache. Those of other keys are near each other.
+pub(super) fn read_ahead(view: &View, module: &str, call: &pb::Call) -> Result<(), HostFault> {
     let pb::Call { method, key, .. } = call;
     if !key.is_empty() && uuid_v7(key).is_none() {
-        view.value_len(&Key::OpaqueSession { module, method, key: key.as_bytes() }.encode())?;
+        let row = Key::OpaqueSession { module, method, key: key.as_bytes() }.encode();
+        view.state.value_len(&row)?;
+        if let Some(fingerprints) = &view.progress.fingerprints {
+            view.state.value_len(&fingerprints.row_of(&row))?;
+        }
     }
     Ok(())
 }
@@ -202,6 +219,11 @@ pub(super) fn change_window(progress: &mut Progress, limits: &Replicated) {
 }
 
 impl Sessions {
+    /// The time that keys are judged by.
+    pub(super) fn now_ms(&self) -> u64 {
+        self.now_ms
+    }
+
     /// Moves log time on to the stamp of an entry, and `forgotten_before` after it. `clock_ms` is
     /// the majority's clock if log time is ahead of it, else 0.
     pub(super) fn advance(
@@ -322,7 +344,10 @@ impl Sessions {
         use pb::outcome::Kind;
         let Some(after) = attempt.after.filter(|after| !after.is_empty()) else { return Ok(true) };
         let at = Address::of(attempt, after, progress);
-        let Some(bytes) = self.find(txn, &at)? else { return Ok(false) };
+        let Some(bytes) = self.find(txn, &at)? else {
+            let is_opaque = at.minted_ms.is_none();
+            return Ok(is_opaque && self.recent_success(txn, progress, attempt, &at)?.is_some());
+        };
         let row: pb::Session = decode(&bytes)?;
         let is_remembered = at.minted_ms.unwrap_or(row.time_ms) >= progress.forgotten_before_ms;
         Ok(is_remembered && row.outcome.is_none_or(|it| matches!(it.kind, Some(Kind::Ok(_)))))
@@ -336,26 +361,22 @@ impl Sessions {
         limits: &Replicated,
         attempt: &Attempt<'_>,
     ) -> Result<Verdict, HostFault> {
-        let slot = Slot::of(attempt, progress);
+        let mut slot = Slot::of(attempt, progress);
         if slot.at.minted_ms.is_some_and(|minted| minted < progress.forgotten_before_ms) {
             return Ok(Verdict::Refused(Refusal::KeyForgotten));
         }
         if let Some(bytes) = self.find(txn, &slot.at)? {
             let row: pb::Session = decode(&bytes)?;
             if slot.at.minted_ms.is_some() || row.time_ms >= progress.forgotten_before_ms {
-                let hashes = [slot.request_hash, slot.earlier_hash];
-                let is_same = hashes.iter().any(|hash| row.request_hash == hash[..])
-                    || slot.canonical_hash.is_some_and(|hash| row.canonical_hash == hash[..]);
-                return Ok(match (is_same, &row.outcome) {
-                    (true, Some(_)) => Verdict::Replay(row),
-                    (true, None) => Verdict::Again(row.index),
-                    (false, _) => Verdict::Refused(Refusal::KeyReused),
-                });
+                return Ok(slot.verdict_on(row));
             }
             forget_opaque(txn, progress, &row, &slot.at.key, bytes.len());
         }
         if slot.quoted_ms.is_some_and(|minted| minted < progress.forgotten_before_ms) {
             return Ok(Verdict::Refused(Refusal::KeyForgotten));
+        }
+        if let Some(verdict) = self.recall(txn, (progress, limits), attempt, &mut slot)? {
+            return Ok(verdict);
         }
         if !self.is_in_turn(txn, progress, attempt)? {
             return Ok(Verdict::Refused(Refusal::OutOfTurn));
@@ -372,7 +393,7 @@ impl Sessions {
         txn: &mut Txn,
         progress: &mut Progress,
         limits: &Replicated,
-        slot: Slot,
+        mut slot: Slot,
         index: u64,
         outcome: pb::Outcome,
     ) -> Result<bool, HostFault> {
@@ -397,12 +418,14 @@ impl Sessions {
         let outcome = Some(outcome);
         let mut row =
             pb::Session { request_hash, index, time_ms, outcome, canonical_hash, is_small: false };
+        slot.reserved.take_if(|_| !is_ok);
+        let fingerprint_bytes = if slot.reserved.is_some() { FINGERPRINT_BYTES } else { 0 };
         let cost =
             |row: &pb::Session| row_bytes(&slot.at.key, row.encoded_len(), time_key.as_deref());
         let large_bytes = progress.session_bytes - progress.small_bytes;
         let fits = |bytes| {
             large_bytes.saturating_add(bytes) <= self.room(txn, limits, &slot)
-                && slot.room.fits(bytes)
+                && slot.room.fits(bytes + fingerprint_bytes)
         };
         if !is_small && !fits(cost(&row)) {
             if txn.has_written() {
@@ -416,17 +439,27 @@ impl Sessions {
         }
         debug_assert!(row.outcome.is_some() || !txn.has_written(), "a retry would write again");
         let is_small = is_small || row.outcome.is_none();
-        if is_small && !slot.room.fits(cost(&row)) {
+        let bytes = cost(&row);
+        if is_small && !slot.room.fits(bytes + fingerprint_bytes) {
             return Ok(false);
         }
+
+        if slot.reserved.is_some() && is_small {
+            slot.at.packed = Some(Place::of(&slot.at.key, time_ms));
+        }
+        self.leave_fingerprint(txn, (progress, limits), &mut slot, time_ms)?;
         if let Some(place) = slot.at.packed.filter(|_| is_small) {
-            // Its key has the time.
+            // Its key, or its fingerprint, has the time.
             let session = pb::Session { time_ms: 0, ..row }.encode_to_vec();
             add(progress, self.packs.add(txn, place, &session)?, true);
             return Ok(true);
         }
         row.is_small = is_small && progress.has(Feature::Packs);
-        add(progress, cost(&row), row.is_small);
+        add(
+            progress,
+            row_bytes(&slot.at.key, row.encoded_len(), time_key.as_deref()),
+            row.is_small,
+        );
         if let Some(place) = slot.at.packed {
             self.packs.note_row(place);
         }
@@ -446,8 +479,7 @@ impl Sessions {
     /// from the future can take all of it.
     fn room(&self, txn: &Txn, limits: &Replicated, slot: &Slot) -> u64 {
         let latest = self.now_ms.saturating_add(limits.idempotency_window_ms);
-        let is_short_lived =
-            slot.at.minted_ms.or(slot.quoted_ms).is_none_or(|minted| minted <= latest);
+        let is_short_lived = slot.made_ms().is_none_or(|minted| minted <= latest);
         if txn.has_written() && is_short_lived {
             limits.idempotency_bytes
         } else {
@@ -483,7 +515,51 @@ impl Slot {
             quoted_ms: quoted_key_ms(key).filter(|_| progress.has(Feature::QuotedKeys)),
             received_ms: 0,
             room: Room::UNLIMITED,
+            reserved: None,
         }
+    }
+
+    /// The time in the key, if it is a UUIDv7, with or without quotes.
+    fn made_ms(&self) -> Option<u64> {
+        self.at.minted_ms.or(self.quoted_ms)
+    }
+
+    fn hashes(&self) -> [Option<[u8; 32]>; 2] {
+        [Some(self.request_hash), self.canonical_hash]
+    }
+
+    /// What to do with an attempt whose key has this row.
+    fn verdict_on(&self, row: pb::Session) -> Verdict {
+        let hashes = [self.request_hash, self.earlier_hash];
+        let is_same = hashes.iter().any(|hash| row.request_hash == hash[..])
+            || self.canonical_hash.is_some_and(|hash| row.canonical_hash == hash[..]);
+        match (is_same, &row.outcome) {
+            (true, Some(_)) => Verdict::Replay(row),
+            (true, None) => Verdict::Again(row.index),
+            (false, _) => Verdict::Refused(Refusal::KeyReused),
+        }
+    }
+
+    /// Why a new key must not run, since an earlier attempt may be forgotten or lost.
+    pub(super) fn why_too_late(&self, progress: &Progress) -> Option<Refusal> {
+        if (1..progress.forgotten_before_ms).contains(&self.received_ms) {
+            Mark::CallOverdue.note();
+            return Some(Refusal::Overdue);
+        }
+
+        let restored = progress.restored.filter(|_| !FailPoint::LostKeyRuns.is_on())?;
+        let sent_ms = self.made_ms().or(Some(self.received_ms).filter(|ms| *ms > 0))?;
+        (sent_ms < restored.time_ms).then(|| {
+            Mark::LostKeyRefused.note();
+            Refusal::KeyLost
+        })
+    }
+
+    /// The same for each run of this request under this key, also after a restore.
+    pub(super) fn cause(&self, progress: &Progress) -> Option<Box<Cause>> {
+        let all = progress.fingerprints.as_ref().filter(|_| !FailPoint::RandomEffectKey.is_on())?;
+        let request = self.canonical_hash.unwrap_or(self.request_hash);
+        Some(Cause::of_command(all.hash(&[b"cause", &self.at.key, &request])))
     }
 
     pub(super) fn received_at(self, received_ms: u64) -> Self {

@@ -59,6 +59,10 @@ pub(super) enum Feature {
     Batches,
     /// A file that was rejected stays so when another version is pushed.
     LastingRejections,
+    /// A retry does not run again after the window, or after a restore.
+    LateRetries,
+    /// The state records the last pause of effects.
+    LastPause,
 }
 
 impl Feature {
@@ -73,7 +77,7 @@ impl Feature {
             Self::Seeds | Self::Steps => 11,
             Self::Positions | Self::Repeats | Self::Corrections | Self::Sequences => 12,
             Self::Eviction | Self::Footprints | Self::StableKeys | Self::Batches => 13,
-            Self::LastingRejections => 14,
+            Self::LastingRejections | Self::LateRetries | Self::LastPause => 14,
         }
     }
 }

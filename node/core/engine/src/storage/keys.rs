@@ -89,6 +89,8 @@ pub enum Key<'a> {
         /// From 0.
         number: u32,
     },
+    /// An opaque key whose command has succeeded, or what one caller's such keys take.
+    Fingerprint([u8; 12]),
     /// The next number of a sequence of commands, and its last replies.
     Sequence {
         /// A hash of its caller.
@@ -174,6 +176,7 @@ mod space {
     pub(super) const SEQUENCE_COUNT: u8 = 0x25;
     pub(super) const SEQUENCE_END: u8 = 0x26;
     pub(super) const SEQUENCE_RANK: u8 = 0x27;
+    pub(super) const FINGERPRINT: u8 = 0x28;
     pub(super) const OUTBOX: u8 = 0x30;
     pub(super) const EFFECT: u8 = 0x31;
     pub(super) const WITHDRAWABLE: u8 = 0x32;
@@ -221,6 +224,7 @@ impl<'a> Key<'a> {
             Self::SessionPack { period_ms, number } => {
                 join(space::SESSION_PACK, &[&period_ms.to_be_bytes(), &number.to_be_bytes()])
             }
+            Self::Fingerprint(id) => join(space::FINGERPRINT, &[&id]),
             Self::Sequence { owner, id } => join(space::SEQUENCE, &[&owner, &id]),
             Self::SequenceCount(owner) => join(space::SEQUENCE_COUNT, &[&owner]),
             Self::SequenceEnd { until_ms, owner, id } => {
@@ -299,6 +303,7 @@ impl<'a> Key<'a> {
                 let number = u32::from_be_bytes(number.try_into().ok()?);
                 Some(Self::SessionPack { period_ms: u64::from_be_bytes(*period), number })
             }
+            space::FINGERPRINT => rest.try_into().ok().map(Self::Fingerprint),
             space::SEQUENCE => {
                 let (&owner, id) = rest.split_first_chunk()?;
                 Some(Self::Sequence { owner, id: id.try_into().ok()? })
@@ -443,6 +448,11 @@ pub fn session_packs_before(time_ms: u64) -> (Vec<u8>, Vec<u8>) {
     (vec![space::SESSION_PACK], join(space::SESSION_PACK, &[&time_ms.to_be_bytes()]))
 }
 
+/// Where the fingerprints of opaque keys lie: start and end (not included).
+pub fn fingerprints() -> (Vec<u8>, Vec<u8>) {
+    (vec![space::FINGERPRINT], vec![space::FINGERPRINT + 1])
+}
+
 /// Where the ends of sequences before `time_ms` lie: start and end (not included).
 pub fn sequence_ends_before(time_ms: u64) -> (Vec<u8>, Vec<u8>) {
     (vec![space::SEQUENCE_END], join(space::SEQUENCE_END, &[&time_ms.to_be_bytes()]))
@@ -538,6 +548,7 @@ mod tests {
                 Key::OpaqueSession { module: &module, method: &method, key: &key },
                 Key::OpaqueTime { time_ms, index },
                 Key::Sequence { owner: id, id },
+                Key::Fingerprint(*id.first_chunk().unwrap()),
                 Key::SequenceCount(id),
                 Key::SequenceEnd { until_ms: time_ms, owner: id, id },
                 Key::SequenceRank { scope: id, has_run: true, used_ms: time_ms, owner: id, id },

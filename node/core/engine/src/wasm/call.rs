@@ -135,7 +135,7 @@ pub struct Call {
     pub is_batch: bool,
     /// If another module has made this call.
     pub nesting: Option<Box<Nesting>>,
-    /// In a handler, a timer and their callees.
+    /// In a handler, a timer, a command with an idempotency key, and their callees.
     pub cause: Option<Box<super::Cause>>,
     /// With a cause, the key of an effect depends on no effect with another request.
     pub counts_equal_effects: bool,

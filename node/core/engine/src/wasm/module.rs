@@ -253,6 +253,11 @@ impl Module {
         self.compiled.imports.send
     }
 
+    /// Whether a command can send effects: itself, through a callee, or through a timer.
+    pub(crate) fn leads_to_effects(&self) -> bool {
+        self.sends() || self.invokes() || self.takes_alarms()
+    }
+
     /// Whether it can withdraw them.
     pub(crate) fn withdraws(&self) -> bool {
         self.compiled.imports.withdraw

@@ -104,7 +104,7 @@ pub struct Options {
     pub answer_headers: BTreeSet<String>,
     /// The most attempts in a minute.
     pub max_per_minute: Option<u64>,
-    /// How long it keeps idempotency keys. `None`: for ever.
+    /// How long it keeps idempotency keys, if a setting says so.
     pub key_lifetime_ms: Option<u64>,
 }
 

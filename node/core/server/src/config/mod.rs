@@ -242,6 +242,10 @@ struct Limits {
     idempotency_keys: u64,
     #[serde(deserialize_with = "bytes::<MIB, { 64 * GIB }, _, _>")]
     idempotency_bytes: u64,
+    #[serde(default, deserialize_with = "number::<1_000, 31_536_000_000, _, _>")]
+    opaque_keys_min_ms: u64,
+    #[serde(deserialize_with = "bytes::<{ 64 * 1024 }, TIB, _, _>")]
+    opaque_keys_bytes: u64,
     #[serde(deserialize_with = "number::<1_000_000, 60_000_000_000, _, _>")]
     migrate_fuel: u64,
     #[serde(deserialize_with = "number::<1, 10_000_000, _, _>")]

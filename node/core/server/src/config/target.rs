@@ -148,11 +148,6 @@ impl Target {
         }
     }
 
-    /// Whether nothing limits when an effect that may have arrived is sent again.
-    pub(crate) fn repeats_at_any_age(&self) -> bool {
-        self.key_lifetime_ms.is_none() && !self.at_most_once
-    }
-
     pub(crate) fn options(&self) -> Options {
         let Self { inflate, max_per_minute, key_lifetime_ms, .. } = *self;
         Options {

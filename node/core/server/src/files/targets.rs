@@ -67,14 +67,6 @@ pub(super) fn check(config: &Config) -> Result<Vec<String>, String> {
                  check the spelling, unless it is pushed"
             )
         }));
-        if target.repeats_at_any_age() {
-            warnings.push(format!(
-                "the [[target]] {name:?} can get an effect again at any time, as after an outage \
-                 or a restore, and acts twice if it has forgotten the idempotency key; set \
-                 `key_lifetime_ms` to how long it keeps keys (31536000000 if repeats are always \
-                 safe), or `at_most_once = true` if it has none"
-            ));
-        }
     }
     Ok(warnings)
 }
@@ -314,19 +306,6 @@ mod tests {
         let said = check(&crate::config::Source::default().parse(&text).unwrap()).unwrap();
         assert!(said[0].ends_with(&format!("below {dir}")) && !said[0].contains("pasted"));
         assert!(said[1].contains("shpo") && said[1].ends_with("unless it is pushed"));
-    }
-
-    #[test]
-    fn a_target_that_says_nothing_of_its_keys_gets_a_warning() {
-        let said = |line: &str| {
-            let text = format!(
-                "[[target]]\nname = 'a'\nmodules = ['*']\nurl = 'http://localhost'\n{line}"
-            );
-            check(&crate::config::Source::default().parse(&text).unwrap()).unwrap().concat()
-        };
-        assert!(said("").contains("acts twice"));
-        assert_eq!(said("key_lifetime_ms = 31536000000"), "");
-        assert_eq!(said("at_most_once = true"), "");
     }
 
     #[test]

@@ -215,6 +215,11 @@ metrics! {
     sessions_size_bytes: Gauge, "Size of the stored idempotency keys and their outcomes";
     sessions_limit: Gauge, "Limit of stored idempotency keys; further ones are rejected";
     sessions_oldest_seconds: Seconds, "Age of the oldest stored idempotency key, in log time";
+    opaque_keys_size_bytes: Gauge, "What opaque idempotency keys take of their room";
+    opaque_keys_limit_bytes: Gauge, "Room for opaque idempotency keys; then the oldest go";
+    opaque_keys_min_seconds: Seconds, "Least time for which an opaque idempotency key is kept";
+    opaque_keys_full_seconds: Seconds,
+        "Forecast until new opaque idempotency keys are rejected; a year means never";
     sequences: Gauge, "Open client sessions (sequences)";
     sequences_anonymous: Gauge, "Open client sessions of anonymous callers";
     sequence_refusals: Counters, "New client sessions that this leader rejected, by cause";

@@ -4,6 +4,7 @@
 //! and retries them. The [`record`] is checked twice: when the faults are over, and again when shop
 //! and service are mended and all failed effects were retried.
 
+mod customer;
 mod record;
 pub(crate) mod service;
 pub(crate) mod shop;
@@ -22,6 +23,7 @@ use prost::Message;
 use rand::{random_bool, random_range};
 use tokio::task::JoinSet;
 
+pub(crate) use self::customer::{Customer, Purchase};
 pub(crate) use self::record::observe;
 use self::record::{Record, Stock};
 use self::shop::{Order, Plan, Totals};
@@ -49,9 +51,7 @@ struct Market {
 
 impl Clients {
     pub(crate) fn start(world: &Rc<World>) -> Self {
-        let market =
-            Rc::new(Market { world: world.clone(), record: Rc::default(), watched: 0.into() });
-        market.record.borrow_mut().target_keys = world.scenario.target_keys;
+        let market = Rc::new(Market::new(world));
         let (mut callers, mut others) = (JoinSet::new(), JoinSet::new());
         callers.spawn_local(market.clone().buy_at_random());
         callers.spawn_local(market.clone().operate());
@@ -80,6 +80,12 @@ impl Clients {
 }
 
 impl Market {
+    fn new(world: &Rc<World>) -> Self {
+        let market = Self { world: world.clone(), record: Rc::default(), watched: 0.into() };
+        market.record.borrow_mut().target_keys = world.scenario.target_keys;
+        market
+    }
+
     fn client(&self, port: u16) -> Client {
         World::client_of(self.world.nodes_shuffled(), port, TIMEOUT)
     }
@@ -184,6 +190,7 @@ impl Market {
         let rests = async || self.stock().await.map(|stock| found.set(stock)).is_some();
         self.world.demand("each effect is answered or has failed", rests).await;
         let stock = found.take();
+        self.record.borrow_mut().may_lag = self.world.history.borrow().may_lag;
         self.record.borrow_mut().check(&stock);
         stock
     }

@@ -32,7 +32,11 @@ pub(crate) fn observe(entry: &Entry) {
 pub(super) struct Record {
     /// The service accepts all charges, and no handler fails.
     pub(super) is_mended: bool,
+    /// The service acts on charges, but sends no response.
+    pub(super) is_silent: bool,
     pub(super) target_keys: Keys,
+    /// A clock was far behind. A leader that has followed it cannot tell the age of an effect.
+    pub(super) may_lag: bool,
     orders: u32,
     /// From replies and from requests.
     keys: BTreeMap<u32, String>,
@@ -40,6 +44,8 @@ pub(super) struct Record {
     arrived: BTreeMap<u32, Vec<Instant>>,
     /// Orders with an error that says that they were not applied.
     refused: BTreeSet<u32>,
+    /// Orders that a recovery has lost.
+    lost: BTreeSet<u32>,
     /// The effect of each answer, and whether it says "paid".
     receipts: BTreeMap<u32, (u32, bool)>,
     /// Effects that must not be sent again.
@@ -68,6 +74,19 @@ impl Record {
 
     pub(super) fn refuse(&mut self, token: u32) {
         self.refused.insert(token);
+    }
+
+    /// The order may run again from now on, but its effect must then have the same key.
+    pub(super) fn lose(&mut self, token: u32) {
+        self.lost.insert(token);
+        self.settled.remove(&token);
+        // The recovered cluster knows only of its own attempts.
+        self.arrived.remove(&token);
+        CERTAIN.lock().remove(&self.keys[&token]);
+    }
+
+    pub(super) fn requests(&self, token: u32) -> usize {
+        self.arrived.get(&token).map_or(0, Vec::len)
     }
 
     /// An effect has become visible outside of the cluster.
@@ -108,7 +127,7 @@ impl Record {
     fn check_certainty(&self) {
         for (token, key) in self.keys.iter().filter(|it| Plan::of(*it.0) != Plan::NoHandler) {
             let Some(told) = CERTAIN.lock().get(key).copied() else { continue };
-            let arrived = self.arrived.get(token).map_or(0, Vec::len);
+            let arrived = self.requests(*token);
             if arrived != told {
                 fail(format!("effect {token} has arrived {arrived} times, and not {told}"));
             }
@@ -150,6 +169,7 @@ impl Record {
         }
         for (token, key) in &self.keys {
             match sent.get(token) {
+                None if self.lost.contains(token) => {}
                 None => fail(format!("effect {token} is of a failed command, or of a lost one")),
                 Some(its) if *its != mark(key) => fail(format!("effect {token} has two keys")),
                 Some(_) => {}
@@ -166,14 +186,13 @@ impl Record {
         let (plan, may_fail) = (Plan::of(token), !self.is_mended);
         let is_its = |receipt| self.receipts.get(&receipt).is_some_and(|(of, _)| *of == token);
         let is_paid = || self.receipts.values().any(|answer| *answer == (token, true));
+        let may_be_risky = self.target_keys != Keys::Kept || self.may_lag;
         let end = match (plan == Plan::NoHandler, receipt, listed) {
             (true, None, None) if is_paid() => "done without a handler",
             (true, None, Some(EffectState::Failed)) if may_fail => {
                 return count("effects", "failed without a handler");
             }
-            (true, None, Some(EffectState::Unknown)) if self.target_keys != Keys::Kept => {
-                "too risky to retry"
-            }
+            (true, None, Some(EffectState::Unknown)) if may_be_risky => "too risky to retry",
             (_, None, None) => {
                 fail(format!("effect {token} is lost: not answered, and not listed"))
             }

@@ -19,12 +19,15 @@ use crate::report::count;
 const PORT: u16 = 8400;
 const TIMEOUT: Duration = Duration::from_millis(1500);
 const KEY_LIFETIME: Duration = Duration::from_secs(4);
+/// What most real services promise. The default of `key_lifetime_ms` must be safe for them.
+const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Two readings of the majority's clock can differ from the true time by this much together.
 const CLOCK_ERROR: Duration = Duration::from_secs(4);
 
 /// What the service does with idempotency keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Keys {
+    /// For a [`DAY`].
     #[default]
     Kept,
     Forgotten,
@@ -34,7 +37,11 @@ pub(crate) enum Keys {
 impl Keys {
     /// Whether it knows a key that it first saw so long ago.
     pub(super) fn are_known_after(self, age: Duration) -> bool {
-        self == Self::Kept || self == Self::Forgotten && age < KEY_LIFETIME + CLOCK_ERROR
+        match self {
+            Self::Kept => age < DAY,
+            Self::Forgotten => age < KEY_LIFETIME + CLOCK_ERROR,
+            Self::Ignored => false,
+        }
     }
 }
 
@@ -92,10 +99,11 @@ async fn converse(mut stream: BufReader<TcpStream>, record: Rc<RefCell<Record>>)
             let receipt = record.borrow_mut().answer(token, is_paid);
             response(if is_paid { "200 OK" } else { "402 Payment Required" }, receipt)
         };
-        let is_mended = record.borrow().is_mended;
+        let Record { is_mended, is_silent, .. } = *record.borrow();
         let is_retried = record.borrow().target_keys != Keys::Ignored;
         let bytes =
             match random_range(0..if Plan::of(token) == Plan::NeverAnswered { 5 } else { 16 }) {
+                _ if is_silent => Vec::new(),
                 _ if is_mended => answer(true),
                 0 => return None,
                 // Hangs before its response, or within it.

@@ -205,6 +205,11 @@ pub(crate) fn now() -> Duration {
     position().0
 }
 
+/// Moves all clocks on at once. All that was due meanwhile happens late.
+pub(crate) fn skip(span: Duration) {
+    with(|kernel| kernel.now += span.as_micros() as Micros);
+}
+
 /// Changes how hosts and links behave.
 pub(crate) fn set(conditions: Conditions) {
     with(|kernel| {

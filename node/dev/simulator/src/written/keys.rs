@@ -16,6 +16,7 @@ use crate::world::{RECOVERY, World, true_time_ms};
 super::scenarios! {
     the_retry_of_a_paused_follower_does_not_outlive_its_key,
     a_delayed_stream_does_not_outlive_its_key,
+    a_stream_that_arrives_after_the_window_does_not_run,
 }
 
 const WINDOW: Duration = Duration::from_secs(1);
@@ -55,11 +56,12 @@ async fn the_retry_of_a_paused_follower_does_not_outlive_its_key() -> Rc<World> 
     };
     let (has_succeeded, ()) = tokio::join!(call(&world, follower, APPEND, token), faults);
     assert_eq!((runs(&world, other).await, has_succeeded), (Some(1), false));
-    world.reaches(other, Mark::CallOverdue).await;
+    world.reaches(other, Mark::LateRetryRefused).await;
     world
 }
 
-async fn a_delayed_stream_does_not_outlive_its_key() -> Rc<World> {
+/// The same, and a follower's calls reach the leader only after their window.
+async fn with_a_late_follower() -> (Rc<World>, u64) {
     let (world, first) = forgetful().await;
     let [leader, follower, _] = world.roles();
     // It opens the connection to the leader.
@@ -67,9 +69,25 @@ async fn a_delayed_stream_does_not_outlive_its_key() -> Rc<World> {
     let token = world.history.borrow_mut().send(BOOK, true_time_ms());
     let delay = OnLink::Delay(WINDOW.as_micros() as u64 * 3 / 2);
     world.suffer(&[Fault::Link(follower, leader, delay)]);
+    (world, token)
+}
+
+async fn a_delayed_stream_does_not_outlive_its_key() -> Rc<World> {
+    let (world, token) = with_a_late_follower().await;
+    let [leader, follower, _] = world.roles();
     let [late, retry] = [follower, leader].map(|node| call(&world, node, APPEND_MANY, token));
     assert_eq!(tokio::join!(late, retry), (false, true));
     assert_eq!(runs(&world, leader).await, Some(2));
+    world.reaches(leader, Mark::LateRetryRefused).await;
+    world
+}
+
+/// The leader cannot tell this call from one whose key it has evicted.
+async fn a_stream_that_arrives_after_the_window_does_not_run() -> Rc<World> {
+    let (world, token) = with_a_late_follower().await;
+    let [leader, follower, _] = world.roles();
+    assert!(!call(&world, follower, APPEND_MANY, token).await);
+    assert_eq!(runs(&world, leader).await, Some(1));
     world.reaches(leader, Mark::CallOverdue).await;
     world
 }

@@ -11,6 +11,7 @@ mod links;
 mod live;
 mod log;
 mod members;
+mod retries;
 mod space;
 mod starts;
 mod time;
@@ -47,6 +48,7 @@ pub(crate) fn all() -> impl Iterator<Item = (String, Play)> {
         ("live", live::ALL),
         ("log", log::ALL),
         ("members", members::ALL),
+        ("retries", retries::ALL),
         ("space", space::ALL),
         ("starts", starts::ALL),
         ("time", time::ALL),

@@ -14,7 +14,7 @@ use crate::module::SINGLE;
 use crate::report::fail;
 use crate::scenario::Scenario;
 use crate::world::{RECOVERY, World};
-use crate::{clients, observer};
+use crate::{clients, kernel, observer};
 
 impl World {
     /// A cluster whose nodes all serve.
@@ -55,6 +55,13 @@ impl World {
     pub(super) fn cut_power(&self, node: usize) {
         self.cluster.borrow_mut().cut_power(node);
         self.trouble(node, OnNode::Down);
+    }
+
+    /// Kills all nodes, which start again after this time. Days cost no more than seconds.
+    pub(super) fn outage(&self, time: Duration) {
+        tracing::info!("an outage of {time:?}");
+        (0..self.replicas()).for_each(|node| self.cluster.borrow_mut().kill(node));
+        kernel::skip(time);
     }
 
     /// Ends the faults of these nodes and of the links among them. Those that are down start.

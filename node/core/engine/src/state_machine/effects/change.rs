@@ -14,6 +14,7 @@ use super::intents::retried;
 use super::outbox::{page, paused_ms};
 use crate::command::Reply;
 use crate::state_machine::digest::Fold;
+use crate::state_machine::versions::Feature;
 use crate::state_machine::{StateMachine, rows};
 use crate::storage::keys::{self, Key};
 use crate::wasm::{Context, HostFault};
@@ -104,9 +105,14 @@ impl StateMachine {
     /// Stops or resumes sending. Modules can still ask for effects, and still get answers.
     pub(in crate::state_machine) fn pause_effects(&mut self, paused: bool) -> Reply {
         let now_ms = self.view.progress.time_ms;
+        let notes_end = !paused && self.view.progress.has(Feature::LastPause);
         let pauses = &mut Arc::make_mut(&mut self.view.outboxes).pauses;
+        if let Some(since_ms) = pauses.since_ms.filter(|_| notes_end) {
+            (pauses.last_since_ms, pauses.last_until_ms) = (since_ms, now_ms);
+        }
+
         let ended_ms = paused_ms(*pauses, now_ms);
-        *pauses = pb::Pauses { since_ms: paused.then_some(now_ms), ended_ms };
+        *pauses = pb::Pauses { since_ms: paused.then_some(now_ms), ended_ms, ..*pauses };
         self.txn.put(Key::Pauses.encode(), pauses.encode_to_vec());
         Reply::ok()
     }

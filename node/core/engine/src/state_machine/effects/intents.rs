@@ -45,6 +45,11 @@ impl View {
         };
         // A restore or a recovery can lose intents.
         let is_restored = self.gaps.last().is_some_and(|gap| index < gap.end);
+        // An effect that was asked for during a pause has not left before the pause ended.
+        let pb::Pauses { last_since_ms, last_until_ms, .. } = self.outboxes.pauses;
+        let was_paused = !is_restored && (last_since_ms + 1..last_until_ms).contains(&since_ms);
+        let since_ms = if was_paused { last_until_ms } else { since_ms };
+
         match row.intent {
             None => Departure::Unlogged { index, since_ms },
             Some(0) if !is_restored => Departure::Never,

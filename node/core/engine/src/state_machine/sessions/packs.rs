@@ -1,4 +1,5 @@
-//! Outcomes under UUIDv7 keys, many in one row.
+//! Small outcomes under keys with a time, many in one row. A UUIDv7 has a time by itself, and an
+//! opaque key gets one from its [fingerprint](super::fingerprints).
 //!
 //! Such keys are written once, expire together, and are almost never found. So those of one
 //! *period*, by the time in the key, are appended to *packs* of about a page:

@@ -14,6 +14,8 @@ mod elections;
 mod intents;
 mod keys;
 mod languages;
+mod late_retries;
+mod lost_commands;
 mod needs;
 mod objections;
 mod overdue;

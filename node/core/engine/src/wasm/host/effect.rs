@@ -148,19 +148,37 @@ fn checked(encoded: &[u8]) -> Result<Effect, String> {
 /// A UUID of version 4, which some services insist on. Each call has its own random bytes.
 ///
 /// A restore can bring back a timer or a handler that has run. If that asks for the same request
-/// again, it gets the same key, so that the target does not act twice.
+/// again, it gets the same key, so that the target does not act twice. So does a lost command that
+/// its client retries, if it asks for the same [kind](kind_of) of request.
 fn key(call: &Call, position: u64, effect: &Effect) -> String {
-    let position = match &call.cause {
-        Some(cause) if call.counts_equal_effects && !FailPoint::KeyByPosition.is_on() => {
-            cause.count(hash(call, 0, effect))
+    let mut bytes = match &call.cause {
+        Some(cause) if cause.is_command => {
+            let kind = kind_of(effect);
+            hash(call, cause.count(hash(call, 0, &kind)), &kind)
         }
-        _ => position,
+        Some(cause) if call.counts_equal_effects && !FailPoint::KeyByPosition.is_on() => {
+            hash(call, cause.count(hash(call, 0, effect)), effect)
+        }
+        _ => hash(call, position, effect),
     };
 
-    let mut bytes = hash(call, position, effect);
     (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
     let hex = blake3::Hash::from(bytes).to_hex();
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..32]].join("-")
+}
+
+/// What a command asks for again when it runs with new ids and a new time: the target, the method,
+/// and the parts of the path without a digit.
+fn kind_of(effect: &Effect) -> Effect {
+    let path = effect.path.split('?').take(1).flat_map(|path| path.split('/'));
+    let words: Vec<_> =
+        path.filter(|part| !part.contains(|it: char| it.is_ascii_digit())).collect();
+    Effect {
+        target: effect.target.clone(),
+        method: effect.method.clone(),
+        path: words.join("/"),
+        ..Effect::default()
+    }
 }
 
 fn hash(call: &Call, position: u64, effect: &Effect) -> [u8; 32] {
@@ -205,6 +223,22 @@ mod tests {
             key(&call, 0, &effect)
         });
         assert_eq!((BTreeSet::from_iter(&keys).len(), &keys[7]), (7, &keys[0]));
+    }
+
+    #[test]
+    fn the_key_of_a_commands_effect_depends_on_no_id_or_time_and_on_no_other_kind_of_request() {
+        let last_key = |requests: &[(&str, &str)]| {
+            let call = Call { cause: Some(Cause::of_command([7; 32])), ..Call::none() };
+            let send = |(position, (path, body)): (u64, &(&str, &str))| {
+                let (path, body) = ((*path).into(), body.as_bytes().to_vec().into());
+                key(&call, position, &Effect { path, body, ..Effect::default() })
+            };
+            (0..).zip(requests).map(send).collect::<Vec<_>>().pop()
+        };
+        let first = last_key(&[("/orders/17/charge?at=1", "order 17")]);
+        assert_eq!(last_key(&[("/customers", ""), ("/orders/90/charge", "order 90")]), first);
+        assert_ne!(last_key(&[("/orders/17/refund?at=1", "order 17")]), first);
+        assert_ne!(last_key(&[("/orders/17/charge", ""), ("/orders/18/charge", "")]), first);
     }
 
     #[test]

@@ -48,6 +48,9 @@ fn set_read_waits(metrics: &Metrics) {
     metrics.storage_read_wait_seconds.inner().store(bits, Ordering::Relaxed);
 }
 
+/// Stands for "never" in a forecast.
+const YEAR_MS: u64 = 365 * 24 * 3_600_000;
+
 impl Report {
     /// Sets every gauge to its present value.
     pub(crate) fn set_gauges(&self, metrics: &Metrics) {
@@ -114,6 +117,13 @@ impl Report {
         set(&metrics.sessions, progress.session_rows);
         set(&metrics.sessions_size_bytes, progress.session_bytes);
         set(&metrics.sessions_limit, progress.keys_max(view.limits()));
+        let opaque = progress.opaque_keys(view.limits()).unwrap_or_default();
+        set(&metrics.opaque_keys_size_bytes, opaque.bytes);
+        set(&metrics.opaque_keys_limit_bytes, view.limits().opaque_keys_bytes);
+        let min_ms = opaque.min_ms.max(view.limits().idempotency_window_ms);
+        metrics.opaque_keys_min_seconds.set(seconds(min_ms.cast_signed()));
+        let full_in = opaque.full_in_ms.map_or(YEAR_MS, |ms| ms.min(YEAR_MS));
+        metrics.opaque_keys_full_seconds.set(seconds(full_in.cast_signed()));
         set(&metrics.sequences, progress.sequences);
         // A state that cannot be read ends the node wherever it is used; here it only leaves a
         // number out.

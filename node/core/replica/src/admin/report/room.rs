@@ -6,6 +6,8 @@ use balsa_engine::state_machine::View;
 const QUOTA_PERCENT: u128 = 80;
 /// From here on, commands with keys are slowed.
 const KEYS_PERCENT: u128 = 75;
+/// As in the alert.
+const FORECAST_MINUTES: u64 = 12 * 60;
 
 pub(super) fn warnings(view: &View) -> Vec<String> {
     let quotas = view.registry().iter().filter_map(|(name, active)| {
@@ -22,7 +24,21 @@ pub(super) fn warnings(view: &View) -> Vec<String> {
              limits.idempotency_keys, or shorten limits.idempotency_window_ms"
         )
     });
-    quotas.chain(keys).collect()
+    quotas.chain(keys).chain(opaque_keys(view)).collect()
+}
+
+fn opaque_keys(view: &View) -> Option<String> {
+    let full_in_ms = view.progress().opaque_keys(view.limits())?.full_in_ms?;
+    let when = match full_in_ms.div_ceil(60_000) {
+        0 => "is full, so the callers that use most of it cannot use new ones".to_owned(),
+        minutes @ ..120 => format!("will be full in about {minutes} min"),
+        minutes @ ..=FORECAST_MINUTES => format!("will be full in about {} h", minutes / 60),
+        _ => return None,
+    };
+    Some(format!(
+        "the room for idempotency keys that are no UUIDv7 {when}; let clients use UUIDv7 keys, \
+         raise limits.opaque_keys_bytes, or shorten limits.opaque_keys_min_ms"
+    ))
 }
 
 /// The percentage, if it deserves a warning.

@@ -4,7 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_engine::fail_point::FailPoint;
-use balsa_engine::sending::{NotAgain, WITHDRAWN, doubt, given_up, is_conclusive, why_not_again};
+use balsa_engine::sending::{
+    KEY_LIFETIME_MS, NotAgain, WITHDRAWN, doubt, given_up, is_conclusive, may_reject_a_repeat,
+    why_not_again,
+};
 use balsa_engine::state_machine::{Outbox, View};
 use balsa_engine::wasm::HostFault;
 use balsa_protocol::command::EffectState::Waiting;
@@ -215,7 +218,7 @@ impl Lane {
                     let (first_ms, now_ms) =
                         (self.first_ms(&effect), self.effects.clock.clients_ms());
                     let age_ms = first_ms.map(|first_ms| now_ms.abs_diff(first_ms));
-                    let lifetime_ms = client.endpoint.options.key_lifetime_ms;
+                    let lifetime_ms = self.key_lifetime_ms();
                     let risk =
                         |age_ms| why_not_again(view, &client.target, lifetime_ms, &effect, age_ms);
                     if let Some(why) = age_ms.and_then(risk) {
@@ -250,10 +253,22 @@ impl Lane {
         self.give_up(effect, why.to_string() + &cause.unwrap_or_default());
     }
 
+    fn key_lifetime_ms(&self) -> u64 {
+        let set_ms = self.client.as_ref().and_then(|it| it.endpoint.options.key_lifetime_ms);
+        set_ms.unwrap_or(KEY_LIFETIME_MS)
+    }
+
+    /// Whether a response tells all that the target has done with an effect's key.
+    fn is_conclusive(&self, status: u32) -> bool {
+        let view = self.effects.base.applied.view();
+        is_conclusive(status) && !may_reject_a_repeat(&view, self.key_lifetime_ms(), status)
+    }
+
     /// See [`Arrivals::first_ms`].
     fn first_ms(&self, effect: &pb::Effect) -> Option<u64> {
         let departure = self.effects.base.applied.view().departure(effect);
-        self.arrivals.first_ms(effect.number, departure, |log_ms| self.effects.clock_ms(log_ms))
+        let clock_ms = |log_ms| self.effects.clock_ms(log_ms, self.key_lifetime_ms());
+        self.arrivals.first_ms(effect.number, departure, clock_ms)
     }
 
     fn send(&self, client: Arc<Client>, mut effect: Box<pb::Effect>, first_ms: u64) {
@@ -331,7 +346,7 @@ impl Lane {
                 }
                 self.schedule().answer(effect.number);
                 let mut answer = self.answer_to(&effect);
-                answer.is_certain &= is_conclusive(response.status);
+                answer.is_certain &= self.is_conclusive(response.status);
                 self.answers.push(pb::Answer { response: Some(response), ..answer });
             }
             Event::Sent(effect, first_ms, Sent::Unknown(why)) => {

@@ -173,10 +173,11 @@ impl Effects {
     }
 
     /// The earliest that the majority's clock can have shown at a log time. That is not known
-    /// while log time is ahead of the clocks.
-    fn clock_ms(&self, log_ms: u64) -> u64 {
+    /// while log time is ahead of the clocks, by more than a small part of a key's lifetime.
+    fn clock_ms(&self, log_ms: u64, key_lifetime_ms: u64) -> u64 {
         let ahead_ms = self.clock.now_ms().saturating_sub(self.clock.clients_ms());
-        if ahead_ms > CLOCK_OFFSET_MAX_MS { 0 } else { log_ms.saturating_sub(ahead_ms) }
+        let is_known = ahead_ms <= CLOCK_OFFSET_MAX_MS.max(key_lifetime_ms / 100);
+        if is_known { log_ms.saturating_sub(ahead_ms) } else { 0 }
     }
 
     fn endpoint(&self, view: &View, target: &str) -> Result<Arc<Endpoint>, String> {

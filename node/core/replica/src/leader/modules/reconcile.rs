@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use balsa_engine::command::LATE_RETRIES_APPLY_VERSION;
 use balsa_engine::state_machine::{View, clamp};
 use balsa_engine::wasm::{Engine, Module, embedded};
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
@@ -61,6 +62,14 @@ fn steps(desired: &DesiredState, decided: &BTreeMap<String, Decided>) -> Vec<Ste
     let activate = open.cloned().map(Box::new).map(Step::Activate);
     let stop = desired::removed(desired, decided).into_iter().map(Step::Stop);
     stop.chain(activate).collect()
+}
+
+/// The limits of the files, without those that the apply version in use lacks.
+fn known_limits(mut limits: pb::Limits, view: &View) -> Replicated {
+    if view.progress().apply_version() < LATE_RETRIES_APPLY_VERSION {
+        (limits.opaque_keys_min_ms, limits.opaque_keys_bytes) = (0, 0);
+    }
+    clamp(limits.into())
 }
 
 impl Modules {
@@ -136,7 +145,7 @@ impl Modules {
             self.rules.wanted_policy(view.policy().pb()).filter(|new| new != view.policy().pb());
         let was_fixed = view.progress().has_fixed_keys;
         let limits = desired::agreed_limits(states.values(), voters)
-            .map(|(new, is_fixed)| (clamp(new.into()), is_fixed.unwrap_or(was_fixed)))
+            .map(|(new, is_fixed)| (known_limits(new, &view), is_fixed.unwrap_or(was_fixed)))
             .filter(|new| *new != (*view.limits(), was_fixed));
         drop(view);
         if let Some(policy) = policy {

@@ -222,7 +222,7 @@ fn reason_of_refusal(refusal: Refusal) -> Option<Reason> {
         Refusal::KeyForgotten | Refusal::ResponseForgotten => Reason::KeyForgotten,
         Refusal::SequenceForgotten => Reason::SequenceForgotten,
         Refusal::KeyReused => Reason::KeyReused,
-        Refusal::KeysFull => Reason::KeysFull,
+        Refusal::KeysFull | Refusal::OpaqueKeysFull => Reason::KeysFull,
         Refusal::ReplyTooLarge => Reason::ReplyTooLarge,
         Refusal::QuotaExceeded => Reason::QuotaExceeded,
         Refusal::DiskFull => Reason::DiskFull,
@@ -232,7 +232,7 @@ fn reason_of_refusal(refusal: Refusal) -> Option<Reason> {
         Refusal::CalleeNotAllowed => Reason::CalleeNotAllowed,
         Refusal::TargetNotAllowed => Reason::TargetNotAllowed,
         Refusal::OutboxFull => Reason::OutboxFull,
-        Refusal::Overdue => Reason::KeyForgotten,
+        Refusal::Overdue | Refusal::KeyLost => Reason::KeyForgotten,
         _ => return None,
     })
 }
@@ -337,6 +337,8 @@ mod tests {
             (Refusal::SequenceForgotten, Code::FailedPrecondition, Reason::SequenceForgotten),
             (Refusal::ResponseForgotten, Code::FailedPrecondition, Reason::KeyForgotten),
             (Refusal::Overdue, Code::FailedPrecondition, Reason::KeyForgotten),
+            (Refusal::OpaqueKeysFull, Code::ResourceExhausted, Reason::KeysFull),
+            (Refusal::KeyLost, Code::FailedPrecondition, Reason::KeyForgotten),
         ];
         for refusal in Refusal::all() {
             let of_call = of_calls.iter().find(|(of_call, ..)| *of_call == refusal);

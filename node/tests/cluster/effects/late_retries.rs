@@ -1,0 +1,124 @@
+//! With default settings, a late retry, a restore and a long outage charge nobody twice.
+
+use std::time::Duration;
+
+use balsa_client::{Call, Error, Kind, Reply};
+use balsa_engine::testing::courier::{self, Answer, effect};
+use prost::Message;
+use uuid::Uuid;
+
+use crate::effects::operators::{answer, send, start};
+use crate::harness::{Act, Cluster, Setup, Target, balsa, until};
+
+async fn pay(cluster: &Cluster, key: &str) -> Result<Reply, Error> {
+    let (path, request) = (courier::path("shop", "Send"), effect("mail", "").encode_to_vec());
+    let call = Call { path, request: request.into(), kind: Kind::Command { key: key.into() } };
+    cluster.client().call(&call).await
+}
+
+fn assert_refused(result: Result<Reply, Error>, reason: &str, text: &str) {
+    let Err(Error::Refused(refusal)) = result else { panic!("it was not refused: {result:?}") };
+    assert_eq!(refusal.reason.as_deref(), Some(reason));
+    assert!(format!("{refusal:?}").contains(text), "{refusal:?}");
+}
+
+async fn told(cluster: &Cluster, key: &String) -> Answer {
+    let told = async || Some(answer(cluster, key).await).filter(|it| it.key == *key);
+    until("its handler runs", told).await
+}
+
+async fn gets(target: &Target, requests: usize) -> Vec<String> {
+    let keys = || target.received().iter().map(|it| it.key().to_owned()).collect::<Vec<_>>();
+    until("requests arrive", async || Some(keys()).filter(|keys| keys.len() >= requests)).await
+}
+
+#[tokio::test]
+async fn an_opaque_key_runs_once_and_a_full_room_is_forecast_and_explained() {
+    let provider = Target::start(|_| Act::answer(200, "")).await;
+    let limits = "idempotency_window_ms = 2000\nopaque_keys_bytes = '64 KiB'";
+    let cluster = start(Setup { replicas: 1, limits, ..Setup::default() }, &provider).await;
+    let node = &cluster.nodes[0];
+    assert!(node.tells("/metrics").await.contains("balsa_opaque_keys_min_seconds 86400.0\n"));
+
+    pay(&cluster, "order-17").await.unwrap();
+    let late = until("the response is gone", async || {
+        Some(pay(&cluster, "order-17").await).filter(|it| !it.as_ref().is_ok_and(|it| it.replayed))
+    });
+    assert_refused(late.await, "KEY_FORGOTTEN", "has succeeded");
+    assert_eq!(gets(&provider, 1).await.len(), 1);
+
+    let mut paid = 0;
+    let refused = loop {
+        match pay(&cluster, &format!("bulk-{paid}")).await {
+            Ok(_) => paid += 1,
+            refused => break refused,
+        }
+        if paid == 200 {
+            let status = cluster.balsa(&["status"]).await;
+            assert!(format!("{status:?}").contains("will be full in about 3 h"), "{status:?}");
+        }
+    };
+    assert!(paid > 900, "{paid}");
+    assert_refused(refused, "KEYS_FULL", "use UUIDv7 keys, raise limits.opaque_keys_bytes");
+    pay(&cluster, &Uuid::now_v7().to_string()).await.unwrap();
+
+    let text = std::fs::read_to_string(node.config()).unwrap();
+    let draft = node.config().with_extension("new");
+    std::fs::write(&draft, text.replace("'64 KiB'", "'1 MiB'")).unwrap();
+    std::fs::rename(draft, node.config()).unwrap();
+    until("the room has grown", async || pay(&cluster, "after").await.ok()).await;
+}
+
+#[tokio::test]
+async fn a_retry_of_a_command_that_a_restore_has_lost_charges_nobody_twice() {
+    let provider = Target::start(|_| Act::answer(200, "")).await;
+    let mut cluster = start(Setup { replicas: 1, ..Setup::default() }, &provider).await;
+    cluster.balsa(&["backup", "night.backup"]).await.ends(0);
+    let timed = Uuid::now_v7().to_string();
+    pay(&cluster, "order-17").await.unwrap();
+    let first_key = gets(&provider, 1).await.remove(0);
+    pay(&cluster, &timed).await.unwrap();
+    gets(&provider, 2).await;
+
+    cluster.nodes[0].kill().await;
+    cluster.nodes[0].lose_volume();
+    let config = cluster.nodes[0].config().display().to_string();
+    let restore = ["restore", "night.backup", "--config", &config, "--name", "balsa-0"];
+    balsa(cluster.dir(), &restore).await.ends(0);
+    cluster.nodes[0].start();
+    cluster.ready().await;
+    cluster.balsa(&["effects", "resume"]).await.ends(0);
+
+    assert_refused(pay(&cluster, &timed).await, "KEY_FORGOTTEN", "the outcome is unknown");
+    pay(&cluster, "order-17").await.unwrap();
+    assert_eq!(gets(&provider, 3).await[2], first_key);
+    pay(&cluster, &Uuid::now_v7().to_string()).await.unwrap();
+
+    // A provider that has the key from a request with another order id.
+    provider.script(|_| Act::answer(400, "idempotency_error"));
+    let key = send(&cluster, effect("mail", "store")).await;
+    let told = told(&cluster, &key).await;
+    assert!(told.response.is_some() && !told.is_certain, "{told:?}");
+}
+
+#[tokio::test]
+async fn an_effect_that_may_have_arrived_is_not_sent_again_after_an_outage_of_thirty_hours() {
+    let provider = Target::start(|_| Act::Hang).await;
+    let setup = Setup { replicas: 1, clocks: true, ..Setup::default() };
+    let mut cluster = start(setup, &provider).await;
+    let key = send(&cluster, effect("mail", "store")).await;
+    gets(&provider, 1).await;
+
+    cluster.nodes[0].kill().await;
+    let attempts = provider.received().len();
+    provider.script(|_| Act::answer(200, ""));
+    cluster.nodes[0].set_clock(Duration::from_secs(30 * 3600));
+    cluster.nodes[0].start();
+    cluster.ready().await;
+
+    let told = told(&cluster, &key).await;
+    assert!(told.response.is_none() && told.reason.contains("key_lifetime_ms"), "{told:?}");
+    assert_eq!(provider.received().len(), attempts);
+    let listed = cluster.balsa(&["effects", "list", "--state", "unknown"]).await;
+    assert!(listed.out.contains(&key), "{listed:?}");
+}
