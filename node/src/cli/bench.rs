@@ -144,6 +144,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         puts: args.puts,
         stale: args.freshness.read() != Read::Linearizable,
         idempotency_keys: args.idempotency_keys == Switch::On,
+        opaque_keys: false,
     };
     // More connections than requests would be idle.
     let count = args.connections.min(args.in_flight) as usize;

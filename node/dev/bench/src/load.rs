@@ -28,6 +28,9 @@ pub(crate) struct Args {
     /// Send an idempotency key with each put, as `balsa put` does
     #[arg(long)]
     idempotency_keys: bool,
+    /// Send a UUIDv4 as the idempotency key of each put, or of each stream
+    #[arg(long)]
+    opaque_keys: bool,
     /// Send the puts in this many streams, each on its own connection. etcd has no such streams: it
     /// gets single puts on as many connections
     #[arg(long, conflicts_with_all = ["connections", "puts", "idempotency_keys"])]
@@ -38,8 +41,9 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args) -> Result<Value> {
-    let Args { ref target, puts, stale, idempotency_keys, .. } = *args;
-    let load = Load { puts, stale, idempotency_keys, ..target.puts() };
+    let Args { ref target, puts, stale, opaque_keys, .. } = *args;
+    let idempotency_keys = args.idempotency_keys || opaque_keys;
+    let load = Load { puts, stale, idempotency_keys, opaque_keys, ..target.puts() };
     let connections = target.connect(args.streams.unwrap_or(target.connections)).await?;
     let period = Period::start(args.length.duration);
     let work = async {
@@ -71,8 +75,9 @@ impl Args {
             PutRequest { key, value: value.clone(), ..PutRequest::default() }
         };
         let (mut answers, mut pending) = (Vec::new(), VecDeque::from([Instant::now()]));
-        let mut stream =
-            connection.send(Request::new("kvstore.v1.KvStore/Load", &put()), false).await?;
+        let first = Request::new("kvstore.v1.KvStore/Load", &put());
+        let first = if self.opaque_keys { first.with_opaque_key() } else { first };
+        let mut stream = connection.send(first, false).await?;
         while let Some(sent) = pending.pop_front() {
             next::<PutResponse>(&mut stream).await?;
             answers.push(arrived(sent));

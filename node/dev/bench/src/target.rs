@@ -61,6 +61,7 @@ impl Target {
             puts: 100,
             stale: false,
             idempotency_keys: false,
+            opaque_keys: false,
         }
     }
 

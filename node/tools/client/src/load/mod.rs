@@ -61,6 +61,8 @@ pub struct Load {
     pub stale: bool,
     /// Whether each put has an idempotency key.
     pub idempotency_keys: bool,
+    /// Whether those keys are UUIDv4s instead of UUIDv7s.
+    pub opaque_keys: bool,
 }
 
 /// The end of a request.
@@ -132,6 +134,7 @@ impl Load {
         }
         let put = self.store.put(at, self.value.clone());
         match self.idempotency_keys {
+            true if self.opaque_keys => put.with_opaque_key(),
             true => put.with_idempotency_key(),
             false => put,
         }
@@ -167,6 +170,7 @@ mod tests {
             puts: 100,
             stale: false,
             idempotency_keys: false,
+            opaque_keys: false,
         };
         let (errors, is_back) = (RefCell::new(Vec::new()), Cell::new(false));
         let failed = tokio::sync::Notify::new();

@@ -89,6 +89,12 @@ impl Request {
         self.with("idempotency-key", uuid::Uuid::now_v7().to_string())
     }
 
+    /// With a random idempotency key, which has no time.
+    pub fn with_opaque_key(self) -> Self {
+        let key = uuid::Builder::from_random_bytes(rand::random()).into_uuid();
+        self.with("idempotency-key", key.to_string())
+    }
+
     pub(super) fn with(mut self, name: &'static str, value: String) -> Self {
         self.metadata.push((name, value));
         self
