@@ -9,6 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::head::HeadTimer;
+use super::preface::Preface;
 
 /// Time for the client to read the last reply and close its end.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -26,6 +27,7 @@ pub(super) struct Closing<S> {
     stream: S,
     /// Learns of each read, to end a connection whose request is late.
     head: HeadTimer,
+    preface: Preface,
     last_write: Instant,
     /// Set once everything is sent.
     deadline: Option<Pin<Box<Sleep>>>,
@@ -33,7 +35,13 @@ pub(super) struct Closing<S> {
 
 impl<S> Closing<S> {
     pub(super) fn new(stream: S, head: HeadTimer) -> Self {
-        Self { stream, head, last_write: Instant::now(), deadline: None }
+        Self {
+            stream,
+            head,
+            preface: Preface::default(),
+            last_write: Instant::now(),
+            deadline: None,
+        }
     }
 }
 
@@ -43,8 +51,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Closing<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-        self.head.received();
+        let Self { stream, head, preface, .. } = &mut *self;
+        ready!(preface.poll_read(stream, context, buffer))?;
+        head.received();
         Poll::Ready(Ok(()))
     }
 }

@@ -1,7 +1,7 @@
 //! Connections: one accept loop for all ports, with limits for each client address.
 //!
 //! [`serve`] accepts connections on a [`Port`], in plaintext or TLS, and in both [`versions`] of
-//! HTTP: hyper speaks HTTP/1.1, and [`http2`] the other.
+//! HTTP: hyper speaks HTTP/1.1, and [`http2`] the other, which begins with a [`preface`].
 //!
 //! [`usage`] counts what each address uses of the shared budgets; trusted [`proxies`] tell the
 //! addresses of their clients. A full port closes the [`link`] that has been idle the longest,
@@ -17,6 +17,7 @@ pub mod descriptors;
 mod head;
 mod http2;
 mod link;
+mod preface;
 mod proxies;
 mod refusals;
 mod seats;

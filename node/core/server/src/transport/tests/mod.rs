@@ -110,6 +110,32 @@ async fn open_connections_end_when_a_port_becomes_stricter() {
     }
 }
 
+/// Sends each byte in a packet of its own, and returns the first bytes of the response.
+async fn trickle(addr: SocketAddr, bytes: &[u8]) -> [u8; 12] {
+    let mut stream = TcpStream::connect(addr).await.unwrap();
+    stream.set_nodelay(true).unwrap();
+    for byte in bytes {
+        stream.write_all(&[*byte]).await.unwrap();
+        // The server runs on this thread, and reads meanwhile.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+
+    let mut response = [0; 12];
+    stream.read_exact(&mut response).await.unwrap();
+    response
+}
+
+#[tokio::test]
+async fn the_version_of_http_is_recognized_in_single_bytes() {
+    const SETTINGS_FRAME: u8 = 4;
+    let addr = serve_on(client_port(), Mirror).await;
+    let frame = trickle(addr, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
+    assert_eq!(frame[3], SETTINGS_FRAME, "{}", frame.escape_ascii());
+
+    let response = trickle(addr, b"PRINT / HTTP/1.1\r\nhost: balsa\r\n\r\n").await;
+    assert_eq!(&response, b"HTTP/1.1 200");
+}
+
 #[tokio::test]
 async fn the_kernel_probes_an_idle_connection() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
