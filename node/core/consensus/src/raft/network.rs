@@ -231,7 +231,7 @@ impl Link {
     /// Counts rejections, which increase the delay: each attempt may transfer the whole snapshot.
     fn snapshot_failed(&self, status: &Status) -> Unreachable<TypeConfig> {
         match status.code() {
-            Code::ResourceExhausted | Code::DataLoss | Code::Internal => {
+            Code::ResourceExhausted | Code::DataLoss | Code::Internal | Code::Aborted => {
                 self.rejections.fetch_add(1, Ordering::Relaxed);
             }
             _ => self.rejections.store(0, Ordering::Relaxed),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use balsa_engine::state_machine::{Received, Receiver, Snapshot};
+use balsa_engine::state_machine::{Received, Receiver, Snapshot, SnapshotError, SnapshotWriter};
 use balsa_protocol::peer as pb;
 use futures::{Stream, TryStreamExt};
 use parking_lot::Mutex;
@@ -134,14 +134,9 @@ pub async fn receive(
     if too_little.lock().is_some_and(|(bytes, at)| had <= bytes && at.elapsed() < REJECT_TIME) {
         return Err(no_room());
     }
-    let mut writer = receiver.begin().map_err(|error| Status::internal(error.to_string()))?;
-    let (queue, mut chunks) = mpsc::channel::<bytes::Bytes>(CHUNKS_QUEUED);
-    let writing = tokio::task::spawn_blocking(move || {
-        while let Some(chunk) = chunks.blocking_recv() {
-            writer.write(&chunk)?;
-        }
-        writer.finish()
-    });
+    let writer = receiver.begin().map_err(|error| Status::internal(error.to_string()))?;
+    let (queue, chunks) = mpsc::channel(CHUNKS_QUEUED);
+    let writing = tokio::task::spawn_blocking(move || write_all(writer, chunks));
     while let Some(chunk) = inbound.try_next().await? {
         let Some(pb::snapshot_chunk::Part::Data(bytes)) = chunk.part else {
             return Err(Status::invalid_argument("a snapshot has one header"));
@@ -164,10 +159,26 @@ pub async fn receive(
         }
     }
     drop(queue);
-    let finished = writing.await.map_err(|error| Status::internal(error.to_string()))?;
-    let received = finished.map_err(|error| Status::data_loss(error.to_string()))?;
+    let received = writing.await.map_err(|error| Status::internal(error.to_string()))??;
     meter.snapshot_whole(&RECEIVED, whole);
     Ok(received)
+}
+
+/// Writes and verifies a snapshot. One without a trailer is not damaged: that is how a sender
+/// gives up, whereas a broken connection ends with an error.
+fn write_all(
+    mut writer: SnapshotWriter,
+    mut chunks: mpsc::Receiver<bytes::Bytes>,
+) -> Result<Received, Status> {
+    let rejected = |error: SnapshotError| Status::data_loss(error.to_string());
+    while let Some(chunk) = chunks.blocking_recv() {
+        writer.write(&chunk).map_err(rejected)?;
+    }
+
+    if !writer.has_trailer() {
+        return Err(Status::aborted("the sender has cancelled the snapshot"));
+    }
+    writer.finish().map_err(rejected)
 }
 
 #[cfg(test)]
@@ -181,12 +192,39 @@ mod tests {
     use crate::raft::codec::{ToPb, log_id};
     use crate::raft::types::Membership;
 
+    /// A state machine in `dir`, and its whole snapshot.
+    fn small_state(dir: &std::path::Path) -> (StateMachine, bytes::Bytes) {
+        let mut machine = StateMachine::open(testing::engine(), Options::new(dir)).unwrap();
+        machine.begin_anew(log_id(1, 1).pb(), Membership::default().pb()).unwrap();
+        let bytes = machine.reader().snapshot().unwrap().reader().next_chunk().unwrap().unwrap();
+        (machine, bytes)
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_that_its_sender_ends_is_not_called_damaged() {
+        let dir = tempfile::tempdir().unwrap();
+        let (machine, bytes) = small_state(dir.path());
+        let (receiver, meter) = (machine.receiver(), ReplicationMeter::default());
+        let why = async |sent: Vec<u8>| {
+            let part = Some(pb::snapshot_chunk::Part::Data(sent.into()));
+            let chunks = stream::iter([Ok(pb::SnapshotChunk { part })]);
+            let too_little = TooLittle::default();
+            let received = receive(&receiver, chunks, &meter, || u64::MAX, &too_little).await;
+            why_broken(&received.unwrap_err())
+        };
+
+        for sent in [0, bytes.len() / 2, bytes.len() - 1] {
+            assert_eq!(why(bytes[..sent].to_vec()).await, "the sender has cancelled the snapshot");
+        }
+        let mut flipped = bytes.to_vec();
+        *flipped.last_mut().unwrap() ^= 1;
+        assert_eq!(why(flipped).await, "the snapshot is damaged: a checksum is wrong");
+    }
+
     #[tokio::test]
     async fn a_snapshot_that_does_not_fit_is_rejected_until_there_is_more_room() {
         let dir = tempfile::tempdir().unwrap();
-        let mut machine = StateMachine::open(testing::engine(), Options::new(dir.path())).unwrap();
-        machine.begin_anew(log_id(1, 1).pb(), Membership::default().pb()).unwrap();
-        let bytes = machine.reader().snapshot().unwrap().reader().next_chunk().unwrap().unwrap();
+        let (machine, bytes) = small_state(dir.path());
         let (receiver, too_little) = (machine.receiver(), TooLittle::default());
         // Returns the result with that much free space, and the received bytes.
         let attempt = async |room: u64| {

@@ -241,6 +241,11 @@ impl SnapshotWriter {
         self.decoder.write(bytes, &mut |rows| Ok(incoming.insert(rows)?))
     }
 
+    /// Whether the last frame has arrived.
+    pub fn has_trailer(&self) -> bool {
+        self.decoder.has_trailer()
+    }
+
     /// Ends the stream: checks all of it, compiles its modules, and makes it durable beside the
     /// present state.
     pub fn finish(mut self) -> Result<Received, SnapshotError> {

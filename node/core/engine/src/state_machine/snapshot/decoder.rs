@@ -59,6 +59,11 @@ impl SnapshotDecoder {
         Ok(())
     }
 
+    /// Whether the last frame has arrived.
+    pub(super) fn has_trailer(&self) -> bool {
+        self.trailer.is_some()
+    }
+
     /// Ends the stream: checks that it is complete.
     pub fn finish(self) -> Result<Contents, SnapshotError> {
         let trailer = self.trailer.filter(|_| self.buffer.is_empty());
