@@ -10,17 +10,17 @@ use std::{fs, io};
 use balsa_engine::marks::Mark;
 use balsa_engine::storage::Files;
 
-use crate::config::{Config, Storage};
+use crate::config::Config;
 
 const FILE: &str = "ballast.bin";
-/// Enough for a segment of the log, and for a checkpoint of the default size on a full disk.
-const USUAL_BYTES: u64 = 128 * 1024 * 1024;
+/// More is not needed, since the log's files and checkpoints shrink with the free space.
+const BYTES_MAX: u64 = 128 * 1024 * 1024;
 
 /// Creates or enlarges the ballast, with at most half of the space beyond the reserve. Returns
 /// whether it has its full size.
 pub fn grow(config: &Config) -> io::Result<bool> {
     let (path, reserve) = (config.data_dir.join(FILE), config.storage.reserve_bytes);
-    let wanted = wanted_bytes(&config.storage);
+    let wanted = BYTES_MAX.min(reserve / 4);
     let held = fs::metadata(&path).map_or(0, |file| file.len().min(file.blocks() * 512));
     if held >= wanted {
         return Ok(true);
@@ -30,13 +30,6 @@ pub fn grow(config: &Config) -> io::Result<bool> {
         Files.allocate(&path, bytes).inspect_err(|_| _ = fs::remove_file(&path))?;
     }
     Ok(bytes == wanted)
-}
-
-/// Only a size of checkpoints that the operator has set counts, since the default shrinks on a full
-/// disk.
-fn wanted_bytes(storage: &Storage) -> u64 {
-    let changes = if storage.adapted.checkpoint_bytes { 0 } else { storage.changes_bytes_max() };
-    USUAL_BYTES.max(4 * changes as u64).min(storage.reserve_bytes / 4)
 }
 
 fn free_bytes(config: &Config) -> u64 {
@@ -54,28 +47,5 @@ pub(crate) fn free_if_needed(config: &Config) {
             free,
             "the disk is full: removed {FILE} to start; delete data or enlarge it"
         );
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::{Adapted, LogSizes};
-
-    #[test]
-    fn only_a_set_size_of_checkpoints_enlarges_the_ballast() {
-        let mut storage = Storage {
-            cache_bytes: 2 << 30,
-            checkpoint_bytes: 256 << 20,
-            checkpoint_interval_ms: 10_000,
-            reserve_bytes: 1 << 40,
-            adapted: Adapted::default(),
-            log: LogSizes::default(),
-            always_compile: false,
-            row_cache_bytes_min: 0,
-        };
-        assert_eq!(wanted_bytes(&storage), 1 << 30);
-        storage.adapted.checkpoint_bytes = true;
-        assert_eq!(wanted_bytes(&storage), USUAL_BYTES);
     }
 }

@@ -101,8 +101,6 @@ pub struct Storage {
 /// Settings of `[storage]` that the operator has not set, so that the node may adapt them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Adapted {
-    /// Checkpoints are smaller while the disk has little room.
-    pub checkpoint_bytes: bool,
     /// Checkpoints by time are rarer while commands change much.
     pub checkpoint_interval: bool,
 }
@@ -110,7 +108,7 @@ pub struct Adapted {
 /// The sizes of the log's files and of its cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogSizes {
-    /// Of a new segment.
+    /// Of a new segment, while the disk has room.
     pub segment_bytes: u64,
     /// Of the recent entries in memory.
     pub cache_bytes: usize,

@@ -373,6 +373,8 @@ pub struct Timing {
     pub ran: Option<Ran>,
     /// The first calls that it made of other modules, in order of their start.
     pub nested: Vec<Nested>,
+    /// By how much it has enlarged the changes that wait for a checkpoint.
+    pub changed_bytes: usize,
 }
 
 /// A call of one module by another.

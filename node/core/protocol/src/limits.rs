@@ -133,9 +133,9 @@ pub const LOG_CACHE_BYTES: usize = 32 * 1024 * 1024;
 /// Memory for the state, unless the configuration says otherwise: changes that are not on disk yet,
 /// and the database's cache. The system's page cache is behind it.
 pub const STATE_CACHE_BYTES: u64 = 64 * 1024 * 1024;
-/// The lowest default of `storage.checkpoint_bytes`. A lack of disk space shrinks checkpoints only
-/// to this size.
-pub const SMALL_CHECKPOINT_BYTES: usize = 32 * 1024 * 1024;
+/// The smallest reserve on a disk, whatever `storage.reserve_bytes` says. It holds a short log, and
+/// what one command may write by default.
+pub const RESERVE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 /// Queries waiting for a thread, per node.
 pub const PENDING_QUERIES_MAX: usize = 16 * 1024;
 /// Replies of linearizable queries that wait for their read index, per node. A query whose reply

@@ -14,7 +14,7 @@ use balsa_consensus::meta::Meta;
 use balsa_consensus::start::blocking;
 use balsa_engine::marks::Mark;
 
-use crate::base::{Applied, Base, Lifecycle, Space, Volume, checkpoint_bytes, every, start};
+use crate::base::{Applied, Base, Lifecycle, Space, Volume, every, start};
 
 /// The log grows by up to so many times the state for members that are behind. If a member's link
 /// is faster than the writes, less than one state is written while it receives a snapshot. The rest
@@ -25,6 +25,8 @@ const READER_STALL: Duration = Duration::from_secs(60);
 /// Under a heavy load, so many default intervals may pass between two checkpoints. That bounds the
 /// commands that a restart applies again.
 const BUSY_PERIODS_MAX: u32 = 6;
+/// How often what may fill the disk is compared with its free space.
+const SPACE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Keeps the data directory in order.
 pub(crate) struct Maintenance {
@@ -46,7 +48,7 @@ impl Maintenance {
 
     pub(crate) fn start(self: &Arc<Self>, fatal: &Fatal) {
         start!(fatal, keep, self => maintain_storage, note_members, scrub_log, scrub_identity);
-        start!(fatal, keep, self => guard_space);
+        start!(fatal, keep, self => guard_space, fit_checkpoints);
         start!(fatal, spawn, self => create_ballast, regain_entries);
     }
 
@@ -85,12 +87,12 @@ impl Maintenance {
         let interval = Duration::from_millis(storage.config().storage.checkpoint_interval_ms);
         let started = Instant::now();
         let period = || checkpoint_period(started.elapsed(), interval, storage.config().ordinal);
-        let (mut checkpointed, mut trimmed, mut told_bytes) = (period(), 0, 0);
+        let (mut checkpointed, mut trimmed) = (period(), 0);
         loop {
             seconds.tick().await;
             let now = period();
             let has_period_ended = replace(&mut checkpointed, now) != now;
-            if self.prompt_checkpoints(&mut told_bytes, has_period_ended).await.is_err() {
+            if self.prompt_checkpoints(has_period_ended).await.is_err() {
                 // The apply thread has reported its fault, or the node closes.
                 return;
             }
@@ -98,22 +100,31 @@ impl Maintenance {
         }
     }
 
-    /// Tells the apply thread how much room the disk has, and whether a period has ended.
-    async fn prompt_checkpoints(
-        &self,
-        told_bytes: &mut usize,
-        has_period_ended: bool,
-    ) -> io::Result<()> {
-        let (applier, config) = (self.volume.applier(), self.volume.config());
-        let bytes = checkpoint_bytes(config);
-        if replace(told_bytes, bytes) != bytes {
-            applier.resize_checkpoints(bytes).await?;
+    /// Tells the apply thread how large a checkpoint the disk has room for. Unlike
+    /// [`Self::maintain_storage`], this never waits for a trim.
+    async fn fit_checkpoints(&self) {
+        let (mut ticks, mut told_bytes) = (every(SPACE_INTERVAL), 0);
+        loop {
+            ticks.tick().await;
+            let (applier, bytes) = (self.volume.applier(), self.volume.fit_checkpoints());
+            let has_changed = replace(&mut told_bytes, bytes) != bytes;
+            if has_changed && applier.resize_checkpoints(bytes).await.is_err() {
+                // The apply thread has reported its fault, or the node closes.
+                return;
+            }
         }
-        applier.compact(self.volume.space().room_for_copy()).await?;
+    }
+
+    /// Tells the apply thread how much room a compaction has, and whether a period has ended.
+    async fn prompt_checkpoints(&self, has_period_ended: bool) -> io::Result<()> {
+        let (applier, config) = (self.volume.applier(), self.volume.config());
+        let space = self.volume.space();
+        applier.compact(space.room_for_copy()).await?;
 
         let is_adapted = config.storage.adapted.checkpoint_interval;
-        if is_adapted && self.lifecycle.is_stopping() {
-            // The last checkpoint gets only seconds, which is too little for one that was put off.
+        if space.is_full() || is_adapted && self.lifecycle.is_stopping() {
+            // Deletes make room only with a checkpoint. And the last checkpoint gets only seconds,
+            // which is too little for one that was put off.
             applier.end_period(1).await?;
         } else if has_period_ended {
             applier.end_period(if is_adapted { BUSY_PERIODS_MAX } else { 1 }).await?;
@@ -133,10 +144,8 @@ impl Maintenance {
         if bytes < growth + keep {
             return None;
         }
-        let mut upto = log.index_keeping(keep)?.min(self.applied.published());
-        if !space.is_scarce() {
-            upto = upto.min(self.needed_from().saturating_sub(1));
-        }
+        let unneeded = || self.needed_from(space).saturating_sub(1);
+        let upto = log.index_keeping(keep)?.min(self.applied.published()).min(unneeded());
         // A trim makes the state durable, so it has to be worth that.
         if upto < log.range().start || bytes - log.bytes_from(upto + 1).min(bytes) < growth / 2 {
             return None;
@@ -146,9 +155,7 @@ impl Maintenance {
             return None;
         }
         // A follower may have asked for a snapshot meanwhile.
-        if !space.is_scarce() {
-            upto = upto.min(self.needed_from().saturating_sub(1));
-        }
+        let upto = upto.min(unneeded());
         Mark::LogTrimmed.note();
         tracing::info!(upto, bytes, "trimming the log");
         debug_assert!(upto <= self.applied.published(), "only applied entries are purged");
@@ -158,10 +165,14 @@ impl Maintenance {
     /// The first entry that a snapshot on its way or a member that follows the log needs next.
     /// Without it, a member would need another snapshot, and under steady load one after the other.
     /// Those that are too far behind do not count.
-    fn needed_from(&self) -> u64 {
+    fn needed_from(&self, space: Space) -> u64 {
         let (log, config) = (self.volume.log(), self.volume.config());
         let extra = config.storage.log.segment_bytes + STATES_OF_LOG * self.volume.state_bytes();
-        let longest = config.raft.snapshot_log_bytes + config.raft.keep_log_bytes + extra;
+        let mut longest = config.raft.snapshot_log_bytes + config.raft.keep_log_bytes + extra;
+        if space.is_scarce() {
+            // Still some, because the member may have no room for a snapshot.
+            longest = longest.min(space.usable_reserve() / 4);
+        }
         let first = log.index_keeping(longest).unwrap_or(0).max(log.range().start);
 
         let needed = self.cluster.needed_by_followers().into_iter().chain(log.pinned());
@@ -171,7 +182,7 @@ impl Maintenance {
     /// Keeps slow work from filling the disk, which would make the whole cluster refuse commands.
     /// Unlike a trim, this never waits for the disk.
     async fn guard_space(&self) {
-        let mut ticks = every(Duration::from_millis(500));
+        let mut ticks = every(SPACE_INTERVAL);
         loop {
             ticks.tick().await;
             self.volume.log().backlog().set_clogged(self.volume.is_clogged());

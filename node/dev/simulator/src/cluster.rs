@@ -158,7 +158,6 @@ idempotency_window_ms = {window_ms}
 [storage]
 cache_bytes = "1 MiB"
 checkpoint_interval_ms = {checkpoint_interval_ms}
-reserve_bytes = {RESERVE_BYTES}
 "#
         );
         let dir = files_dir(node);
@@ -193,6 +192,7 @@ reserve_bytes = {RESERVE_BYTES}
         // The digests then compare nodes that have a row cache with one that has none.
         config.storage.row_cache_bytes_min = [256 << 10, 2 << 10, 0][node % 3];
         // Below what a file may say, so that each run reaches these limits many times.
+        config.storage.reserve_bytes = RESERVE_BYTES;
         config.storage.log = self.scenario.log;
         config.storage.checkpoint_bytes = self.scenario.checkpoint_bytes;
         config.raft.snapshot_log_bytes = self.scenario.snapshot_log_bytes;

@@ -1,7 +1,5 @@
 //! A cluster goes on beside a follower that hangs or is slow, and beside a backup that is not read.
 
-use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use balsa_protocol::kvstore::PutRequest;
@@ -77,27 +75,9 @@ async fn a_follower_whose_disk_hangs_does_not_keep_the_leaders_log() {
 
 mod long {
     use super::*;
-    use crate::harness::turn_alone;
+    use crate::harness::{Mount, turn_alone};
 
     const VOLUME_BYTES: u64 = 2 << 30;
-
-    /// A file system of a fixed size as a node's data directory.
-    struct Mount(PathBuf);
-
-    impl Mount {
-        fn new(node: &Node, bytes: u64) -> Option<Self> {
-            std::fs::create_dir_all(&node.data_dir).unwrap();
-            let mut mount = Command::new("mount");
-            mount.args(["-t", "tmpfs", "-o", &format!("size={bytes},mode=700"), "volume"]);
-            mount.arg(&node.data_dir).status().ok()?.success().then(|| Self(node.data_dir.clone()))
-        }
-    }
-
-    impl Drop for Mount {
-        fn drop(&mut self) {
-            let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
-        }
-    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long"]

@@ -14,4 +14,5 @@ mod disks;
 mod laggards;
 mod paused;
 mod slow_link;
+mod small_volumes;
 mod stalled;

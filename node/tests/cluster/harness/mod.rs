@@ -4,6 +4,7 @@ mod access;
 mod cluster;
 #[cfg(target_os = "linux")]
 mod doors;
+mod mount;
 mod network;
 mod node;
 mod ports;
@@ -22,6 +23,7 @@ pub(crate) use access::{Access, Ca};
 pub(crate) use cluster::{Cluster, DEFAULT_TIMINGS, ELSEWHERE, File, SLOW_ELECTIONS, Setup};
 #[cfg(target_os = "linux")]
 pub(crate) use doors::{Doors, Loss};
+pub(crate) use mount::Mount;
 pub(crate) use node::{Node, agreed_leader, get, show_end};
 pub(crate) use ports::{free_ports, reserve};
 pub(crate) use programs::{Ran, balsa, end_with_this_process, program, program_at, run};

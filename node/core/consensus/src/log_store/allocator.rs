@@ -4,12 +4,17 @@
 //! several times faster than a sync of a growing file. Filling a file with zeros takes long, so a
 //! thread does it when the current segment is half full, with pauses in which the disk is free for
 //! the log. A purged file is reused as it is.
+//!
+//! The log needs several files even while it is short. So they are smaller on a disk with little
+//! free space.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
+
+use balsa_engine::storage::Files;
 
 use super::dir::Dir;
 use super::error::Error;
@@ -19,6 +24,21 @@ use super::segment::{Segment, segment_name};
 const PAUSE_STEPS: u32 = 4;
 /// Files kept for the next segments. A purge frees a few at once.
 const READY_MAX: usize = 2;
+/// The free space is at least so many times a new file.
+const FILES_IN_FREE_SPACE: u64 = 16;
+/// A lack of space makes no file smaller than this.
+const SMALL_SEGMENT_BYTES: u64 = 1024 * 1024;
+
+/// The size of a new segment in `dir`: `usual_bytes`, unless the disk has little free space.
+pub(super) fn new_segment_bytes(dir: &Dir, usual_bytes: u64) -> u64 {
+    let free_bytes = Files.capacity(&dir.path).map_or(u64::MAX, |disk| disk.available);
+    usual_bytes.min(affordable_bytes(free_bytes))
+}
+
+/// A power of two, so that the size rarely changes, and files can be reused.
+fn affordable_bytes(free_bytes: u64) -> u64 {
+    1 << (free_bytes / FILES_IN_FREE_SPACE).max(SMALL_SEGMENT_BYTES).ilog2()
+}
 
 /// Creates, reuses and removes segment files. The numbers of the `ready` ones follow the current
 /// segment without gaps.
@@ -47,7 +67,7 @@ impl SegmentAllocator {
     /// Begins to create the file of segment `number`, if none is ready.
     pub(super) fn prepare(&mut self, number: u64) {
         if self.ready.is_empty() && self.creating.is_none() {
-            let (dir, bytes) = (self.dir.clone(), self.segment_bytes);
+            let (dir, bytes) = (self.dir.clone(), self.file_bytes());
             self.is_urgent = Arc::default();
             let is_urgent = self.is_urgent.clone();
             let pause = move |step: Duration| {
@@ -72,7 +92,7 @@ impl SegmentAllocator {
         self.collect();
         match self.ready.pop_front() {
             Some(segment) => Ok(segment),
-            None => Segment::create(&self.dir, number, self.segment_bytes, drop),
+            None => Segment::create(&self.dir, number, self.file_bytes(), drop),
         }
     }
 
@@ -95,9 +115,9 @@ impl SegmentAllocator {
         assert!(segment.number < newest, "the segment that is being written stays");
 
         let name = segment_name(segment.number);
-        let is_unread = Arc::into_inner(segment)
-            .is_some_and(|segment| segment.file_bytes == self.segment_bytes);
-        if !is_unread || self.creating.is_some() || self.ready.len() == READY_MAX {
+        let is_reusable =
+            Arc::into_inner(segment).is_some_and(|segment| segment.file_bytes == self.file_bytes());
+        if !is_reusable || self.creating.is_some() || self.ready.len() == READY_MAX {
             return self.dir.remove(&name);
         }
         let number = newest + 1 + self.ready.len() as u64;
@@ -105,11 +125,26 @@ impl SegmentAllocator {
         self.ready.push_back(Segment::open(&self.dir, number)?);
         Ok(())
     }
+
+    fn file_bytes(&self) -> u64 {
+        new_segment_bytes(&self.dir, self.segment_bytes)
+    }
 }
 
 impl Drop for SegmentAllocator {
     /// Waits, so that nothing changes the directory afterwards.
     fn drop(&mut self) {
         self.collect();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_file_takes_at_most_a_sixteenth_of_the_free_space() {
+        let mib = |free_mib: u64| affordable_bytes(free_mib << 20) >> 20;
+        assert_eq!([0, 31, 64, 1023, 1024].map(mib), [1, 1, 4, 32, 64]);
     }
 }

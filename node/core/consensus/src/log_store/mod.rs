@@ -68,7 +68,7 @@ use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
-use self::allocator::SegmentAllocator;
+use self::allocator::{SegmentAllocator, new_segment_bytes};
 pub use self::backlog::Backlog;
 use self::dir::Dir;
 pub(crate) use self::error::is_unreadable;
@@ -90,8 +90,8 @@ use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 /// Options of a log. They may differ at each start.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Size of new segment files. Larger ones are created more rarely, smaller ones free space
-    /// sooner.
+    /// Size of new segment files, while the disk has room. Larger ones are created more rarely,
+    /// smaller ones free space sooner.
     pub segment_bytes: u64,
     /// Size of a page in the page cache. Writes are padded to a page boundary.
     pub page_bytes: u64,
@@ -173,7 +173,7 @@ impl LogStore {
     fn assemble(dir: Dir, options: Options) -> Result<(Self, Writer), Error> {
         let segment_bytes = options.segment_bytes;
         let Recovered { salt, state, index, tail, receipt, loss } =
-            recover::open(&dir, segment_bytes)?;
+            recover::open(&dir, new_segment_bytes(&dir, segment_bytes))?;
         let log =
             LogHandle::new(dir.clone(), options, salt, View::new(state.clone(), index, loss.last));
         // Not crossbeam's, whose receiver spins and yields before it sleeps.

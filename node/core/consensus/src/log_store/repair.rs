@@ -12,6 +12,7 @@
 
 use balsa_engine::marks::Mark;
 
+use super::allocator::new_segment_bytes;
 use super::dir::Dir;
 use super::error::{Damage, Error};
 use super::index::Index;
@@ -48,7 +49,8 @@ pub(super) fn set_aside(dir: &Dir, options: &Options, damage: Error) -> Result<(
     for spare in &survey.spare {
         dir.remove(&segment_name(*spare))?;
     }
-    let segment = Segment::create(dir, number, options.segment_bytes, drop)?;
+    let bytes = new_segment_bytes(dir, options.segment_bytes);
+    let segment = Segment::create(dir, number, bytes, drop)?;
     recover::begin(segment, salt, &state, &mut Index::default())?;
     let mut old = numbers.into_iter().filter(|number| !survey.spare.contains(number));
     old.try_for_each(|number| dir.rename(&segment_name(number), &file_name(number, KEPT)))

@@ -164,11 +164,12 @@ impl Applier {
         self.run(end).await
     }
 
-    /// Sets how many bytes of changes the next checkpoints may have.
+    /// Sets how many bytes of changes the next checkpoints may have, and begins one if it is due.
     pub async fn resize_checkpoints(&self, bytes: usize) -> io::Result<()> {
         let resize = move |thread: &mut ApplyThread| {
             thread.state_machine.resize_checkpoints(bytes);
-            Ok(())
+            let is_due = thread.state_machine.is_checkpoint_due();
+            if is_due { thread.begin_checkpoint() } else { Ok(()) }
         };
         self.run(resize).await
     }

@@ -114,6 +114,7 @@ impl StateMachine {
         debug_assert!(self.effects.is_empty(), "entry {got} would report effects from before it");
         let mut fold = Fold::begin(self.view.progress.digest(), entry);
         let time_ms = self.view.progress.time_ms;
+        let changed_bytes = self.txn.view().recent_bytes();
         self.budget = None;
         let mut reply = match &entry.payload {
             None => Reply::default(),
@@ -130,6 +131,7 @@ impl StateMachine {
             reply.index = entry.index;
         }
         self.merge(&mut fold)?;
+        reply.timing.changed_bytes = self.txn.view().recent_bytes().saturating_sub(changed_bytes);
         reply.effects = std::mem::take(&mut self.effects);
         for event in &reply.effects {
             self.view.guest_log.effect(event, entry.index, self.view.progress.time_ms);

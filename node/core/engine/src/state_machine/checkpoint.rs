@@ -46,6 +46,8 @@ pub(super) struct Checkpoints {
     /// Memory for changes until a checkpoint must begin.
     pub(super) bytes_max: usize,
     pub(super) cold_bytes_max: usize,
+    /// Of a compaction. It stays when checkpoints shrink, since a full disk needs compaction most.
+    step_bytes: u64,
     /// What commands had read from the disk when the last checkpoint began.
     cold_bytes_before: usize,
     /// The checkpoint that is being written.
@@ -63,6 +65,7 @@ impl Checkpoints {
         Self {
             bytes_max,
             cold_bytes_max: cold_bytes_max(bytes_max),
+            step_bytes: STEP_BYTES_MAX.min(bytes_max / 2) as u64,
             cold_bytes_before: 0,
             writing: None,
             durable,
@@ -133,8 +136,7 @@ impl StateMachine {
     /// Lets checkpoints compact the state file, with `room_bytes` of the disk. Call it once a
     /// second. Returns whether a checkpoint should begin for that.
     pub fn allow_compaction(&mut self, room_bytes: u64) -> bool {
-        let step_bytes = STEP_BYTES_MAX.min(self.checkpoints.bytes_max / 2) as u64;
-        self.database.offer(Offer { room_bytes, step_bytes });
+        self.database.offer(Offer { room_bytes, step_bytes: self.checkpoints.step_bytes });
         self.database.is_compaction_due()
     }
 

@@ -21,7 +21,7 @@ pub(crate) use self::open::Opened;
 pub(crate) use self::quorum::Quorum;
 pub(crate) use self::restored::Restored;
 pub(crate) use self::traffic::Traffic;
-pub(crate) use self::volume::{Space, Volume, checkpoint_bytes, files_bytes};
+pub(crate) use self::volume::{Space, Volume, files_bytes};
 pub(crate) use self::waiting::{Patience, Waiter, Waiting, is_held_up};
 
 use std::sync::Arc;

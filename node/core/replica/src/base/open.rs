@@ -51,7 +51,7 @@ fn open_state(
         scrub_bytes_per_second: SCRUB_BYTES_PER_SECOND,
         cache_bytes: config.storage.page_cache_bytes(),
         row_cache_bytes: config.storage.row_cache_bytes(),
-        checkpoint_bytes: checkpoint_bytes(config),
+        checkpoint_bytes: config.storage.changes_bytes_max(),
         on_publish: Arc::new(move |view: &View| {
             let alarm_ms = view.next_alarm().map_or(0, |(_, time_ms)| time_ms);
             for (sender, now) in [
@@ -68,7 +68,8 @@ fn open_state(
     };
     let file = heal::state_file(&config.data_dir);
     let is_lost = end > 0 && !file.exists();
-    let machine = StateMachine::open(engine, options)?;
+    let mut machine = StateMachine::open(engine, options)?;
+    machine.resize_checkpoints(checkpoint_bytes(config));
     if is_lost {
         tracing::warn!(
             "{} is missing; computing it from the log, which is complete",

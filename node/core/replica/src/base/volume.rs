@@ -17,16 +17,20 @@
 //! logged, it will be applied. So the leader has only as many unapplied commands in the log as the
 //! disks have room for. Others wait.
 //!
+//! The reserve suffices because all that uses it shrinks with the free space: checkpoints, the log,
+//! its files, and the rate of commands.
+//!
 //! Until it is compacted, the state's file keeps the pages of deleted rows, and uses them again.
 //! They therefore count as free, as long as half the reserve is free outside. So does a snapshot
 //! that arrives, or the copy of a compaction, since it replaces the state.
 
 use std::fs;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use balsa_consensus::config::Config;
+use balsa_consensus::heal;
 use balsa_consensus::log_store::LogHandle;
 use balsa_consensus::raft::apply::Applier;
 use balsa_consensus::raft::snapshot;
@@ -35,7 +39,7 @@ use balsa_engine::state_machine::ScratchFiles;
 use balsa_engine::state_machine::{Received, Receiver};
 use balsa_engine::storage::Files;
 use balsa_engine::wasm::Cache;
-use balsa_protocol::limits::SMALL_CHECKPOINT_BYTES;
+use balsa_protocol::limits::RESERVE_BYTES_MIN;
 use balsa_protocol::peer::SnapshotChunk;
 use balsa_telemetry::measure::ReplicationMeter;
 use futures::TryStreamExt;
@@ -50,6 +54,11 @@ const COMPILED_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// A checkpoint can take so many times its changes on the disk: it copies a page of 4 KiB for each
 /// small row at a random key.
 const PAGE_BYTES_PER_CHANGED: u64 = 32;
+/// Besides copies, it can take so many times its changes: pages may be half empty, and the
+/// checkpoint before it may add as many to be copied.
+const NEW_BYTES_PER_CHANGED: u64 = 4;
+/// A lack of space makes no checkpoint smaller than this.
+const SMALL_CHECKPOINT_BYTES: usize = 64 * 1024;
 
 /// Free bytes for a data directory.
 #[derive(Debug, Clone, Copy)]
@@ -79,14 +88,22 @@ impl Space {
             || self.available < self.reserve / 2
     }
 
-    /// By how many bytes the state may grow.
+    /// How many bytes may be written before the disk is full.
     pub(crate) fn room(self) -> u64 {
-        self.available.saturating_add(self.reusable).saturating_sub(self.reserve)
+        let with_reusable = self.available.saturating_add(self.reusable);
+        let outside = self.available.saturating_sub(self.reserve / 2);
+        outside.min(with_reusable.saturating_sub(self.reserve))
+    }
+
+    /// The part of the reserve that the log and the budget count on. Far less than the reserve may
+    /// be free, as on a volume that is smaller than it.
+    pub(crate) fn usable_reserve(self) -> u64 {
+        self.reserve.min(self.available.saturating_mul(2).max(RESERVE_BYTES_MIN))
     }
 
     /// What entries may store while the disk is full. It can take twice as much in the file.
     pub(crate) fn budget(self) -> u64 {
-        self.reserve.div_ceil(8)
+        self.usable_reserve().div_ceil(8)
     }
 
     /// Bytes for a compaction. It gets a part of the reserve, because it helps a full disk most.
@@ -100,9 +117,12 @@ impl Space {
         if is_stalled { self.budget() } else { self.room().max(self.budget()) }
     }
 
-    /// The bytes of changes whose checkpoint surely fits on the disk.
-    fn room_for_changes(self) -> usize {
-        let bytes = self.available.saturating_sub(self.reserve) / PAGE_BYTES_PER_CHANGED;
+    /// The bytes of changes whose checkpoint surely fits on the disk, beside the next one and the
+    /// log. It copies at most the whole state file, which has `file_bytes`.
+    fn room_for_changes(self, file_bytes: u64) -> usize {
+        let room = (self.available.saturating_sub(self.reserve) / 2).max(self.available / 4);
+        let beside_all_copies = room.saturating_sub(file_bytes) / NEW_BYTES_PER_CHANGED;
+        let bytes = beside_all_copies.max(room / PAGE_BYTES_PER_CHANGED);
         usize::try_from(bytes).unwrap_or(usize::MAX).max(SMALL_CHECKPOINT_BYTES)
     }
 
@@ -122,13 +142,13 @@ impl Space {
 
     /// By how much the log grows before it is trimmed, and how much of it is kept then.
     pub(crate) fn log_bytes(self, config: &Config) -> (u64, u64) {
-        let raft = &config.raft;
+        let (raft, reserve) = (&config.raft, self.usable_reserve());
         // A log that grows into the reserve must leave room for the budget.
         let kept_share = if self.available >= self.reserve { 2 } else { 16 };
         match self.is_scarce() {
             true => (
-                raft.snapshot_log_bytes.min(self.reserve / 8),
-                raft.keep_log_bytes.min(self.reserve / kept_share),
+                raft.snapshot_log_bytes.min(reserve / 8),
+                raft.keep_log_bytes.min(reserve / kept_share),
             ),
             false => (raft.snapshot_log_bytes, raft.keep_log_bytes),
         }
@@ -141,14 +161,13 @@ pub(super) fn log_bytes_at_start(config: &Config) -> Option<u64> {
     space.is_scarce().then(|| space.log_bytes(config).1)
 }
 
-/// The bytes of changes at which a checkpoint begins now. A large default shrinks with the free
-/// space, because a checkpoint that does not fit on the disk would stop the node.
-pub(crate) fn checkpoint_bytes(config: &Config) -> usize {
-    let (storage, bytes) = (&config.storage, config.storage.changes_bytes_max());
-    if !storage.adapted.checkpoint_bytes || bytes <= SMALL_CHECKPOINT_BYTES {
-        return bytes;
-    }
-    bytes.min(Space::of(&config.data_dir, storage.reserve_bytes, 0).room_for_changes())
+/// The bytes of changes at which a checkpoint begins now. They shrink with the free space, because
+/// a checkpoint that does not fit on the disk would stop the node.
+pub(super) fn checkpoint_bytes(config: &Config) -> usize {
+    let (dir, storage) = (&config.data_dir, &config.storage);
+    let file_bytes = fs::metadata(heal::state_file(dir)).map_or(u64::MAX, |file| file.len());
+    let room = Space::of(dir, storage.reserve_bytes, 0).room_for_changes(file_bytes);
+    storage.changes_bytes_max().min(room)
 }
 
 /// Where compiled code is kept, unless space is scarce.
@@ -187,6 +206,8 @@ pub(crate) struct Volume {
     scratch_files: ScratchFiles,
     /// The disk when the last snapshot did not fit.
     too_little: TooLittle,
+    /// The last result of [`Self::fit_checkpoints`].
+    checkpoint_bytes: AtomicUsize,
     /// The bytes so far of the snapshot that arrives, if one does.
     received: Mutex<Weak<AtomicU64>>,
 }
@@ -201,6 +222,7 @@ impl Volume {
         scratch_files: ScratchFiles,
     ) -> Arc<Self> {
         let (too_little, received) = Default::default();
+        let checkpoint_bytes = AtomicUsize::new(config.storage.changes_bytes_max());
         Arc::new(Self {
             config,
             disks,
@@ -209,6 +231,7 @@ impl Volume {
             receiver,
             scratch_files,
             too_little,
+            checkpoint_bytes,
             received,
         })
     }
@@ -260,12 +283,13 @@ impl Volume {
     /// Whether more entries would fill the disk, because applying, checkpoints and so trims do not
     /// keep up. Only committed entries count: later ones may be needed to commit the others.
     pub(crate) fn is_clogged(&self) -> bool {
-        let (first, reserve) = (self.log.range().start, self.config.storage.reserve_bytes);
+        let (first, space) = (self.log.range().start, self.space());
         let committed = self.log.committed().map_or(0, |id| id.index);
         let bytes = self.log.bytes_from(first).saturating_sub(self.log.bytes_from(committed));
 
         // Trims to 5/8 of the reserve have been due since twice the reserve was free.
-        bytes > reserve / 4 * 3 && self.space().available < reserve.saturating_add(reserve / 2)
+        let is_low = space.available < space.reserve.saturating_add(space.reserve / 2);
+        is_low && bytes > space.usable_reserve() / 4 * 3
     }
 
     /// By how many bytes this node's state may grow.
@@ -273,11 +297,18 @@ impl Volume {
         self.space().room()
     }
 
+    /// Sizes checkpoints by the space that is free now, and returns their bytes of changes.
+    pub(crate) fn fit_checkpoints(&self) -> usize {
+        let bytes = checkpoint_bytes(&self.config);
+        self.checkpoint_bytes.store(bytes, Ordering::Relaxed);
+        bytes
+    }
+
     /// Whether a checkpoint is being written, and the changes since it began take more than half of
     /// their memory. If that is full, all commands wait for the checkpoint.
     pub(crate) fn is_behind(&self) -> bool {
         let bytes = self.applier.meter().dirty_bytes.load(Ordering::Relaxed);
-        bytes > checkpoint_bytes(&self.config) as u64 * 3 / 2
+        bytes > self.checkpoint_bytes.load(Ordering::Relaxed) as u64 * 3 / 2
     }
 
     /// Why this node's state must not grow; empty if it may.
@@ -340,6 +371,7 @@ mod tests {
     fn the_state_may_grow_until_the_disk_is_full() {
         assert_eq!(space(250, 30).room(), 180);
         assert_eq!(space(60, 30).room(), 0);
+        assert_eq!(space(60, 1000).room(), 10, "the log cannot use the state's file");
     }
 
     #[test]
@@ -355,30 +387,31 @@ mod tests {
     }
 
     #[test]
-    fn without_a_reserve_no_disk_is_full() {
-        assert!(!Space { available: 0, reusable: 0, reserve: 0 }.is_full());
+    fn a_reserve_that_is_not_free_enlarges_neither_the_log_nor_the_budget() {
+        let mut config = crate::tests::config(".".into());
+        (config.raft.snapshot_log_bytes, config.raft.keep_log_bytes) = (1 << 40, 1 << 40);
+        let of = |reserve: u64| Space { available: 128 << 20, reusable: 0, reserve };
+        assert_eq!(of(1 << 40).budget(), 32 << 20);
+        assert_eq!(of(1 << 40).log_bytes(&config), (32 << 20, 16 << 20));
     }
 
     #[test]
     fn a_node_starts_with_a_short_log_if_space_is_scarce() {
         let mut config = crate::tests::config(".".into());
         (config.storage.reserve_bytes, config.raft.keep_log_bytes) = (1 << 50, 1 << 51);
-        assert_eq!(log_bytes_at_start(&config), Some(1 << 46));
+        assert!(log_bytes_at_start(&config).is_some_and(|bytes| bytes <= 1 << 46));
         config.storage.reserve_bytes = 0;
         assert_eq!(log_bytes_at_start(&config), None);
     }
 
     #[test]
-    fn only_a_large_default_of_checkpoints_shrinks_with_the_free_space() {
-        let mib = |free_gib: u64| space((free_gib << 30) + 100, 1 << 40).room_for_changes() >> 20;
-        assert_eq!([0, 1, 2, 8].map(mib), [32, 32, 64, 256]);
-
-        let mut config = crate::tests::config(".".into());
-        config.storage.reserve_bytes = 1 << 50;
-        (config.storage.cache_bytes, config.storage.checkpoint_bytes) = (2 << 30, 256 << 20);
-        assert_eq!(checkpoint_bytes(&config), 256 << 20);
-        config.storage.adapted.checkpoint_bytes = true;
-        assert_eq!(checkpoint_bytes(&config), 32 << 20);
+    fn checkpoints_shrink_with_the_free_space_unless_the_whole_state_fits() {
+        let kib = |free_mib: u64, file_mib: u64| {
+            let space = Space { available: free_mib << 20, reusable: 1 << 40, reserve: 512 << 20 };
+            space.room_for_changes(file_mib << 20) >> 10
+        };
+        assert_eq!([0, 64, 512, 2560].map(|free| kib(free, 4096)), [64, 512, 4096, 32 << 10]);
+        assert_eq!(kib(2560, 512), 128 << 10);
     }
 
     #[tokio::test]

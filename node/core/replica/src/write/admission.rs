@@ -3,8 +3,8 @@
 //! **Fuel.** Only a little work is logged ahead, and callers take [turns](super::turns).
 //!
 //! **Disks.** What the commands in the log write must fit on the disks of all members. If they have
-//! little room, few commands are logged at once. None is logged while too much of this node's
-//! log waits for its disk.
+//! little room, few commands are logged at once, and at a low [pace](super::pace). None is logged
+//! while too much of this node's log waits for its disk.
 //!
 //! **Idempotency keys.** A single client could use up all of them, and then new ones of all clients
 //! would be refused until some expire. So while few are free, commands with keys are slowed down.
@@ -17,12 +17,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use balsa_consensus::log_store::Backlog;
+use balsa_engine::command::Reply;
 use balsa_protocol::limits::{
     PENDING_BYTES_MAX, PENDING_COMMANDS_MAX, STREAMED_BYTES_MAX, STREAMED_COMMAND_BYTES,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout_at;
 
+use super::pace::Pace;
 use super::turns::{Ticket, Turns};
 use crate::base::acquire;
 use crate::service::{Execute, Result, ServiceError};
@@ -31,11 +33,24 @@ use crate::service::{Execute, Result, ServiceError};
 const STREAMED_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 10 });
 /// Why acquiring permits cannot fail.
 const NEVER_CLOSED: &str = "these semaphores are never closed";
+/// What a command writes can take this many times its size, until old pages can be used again.
+pub(super) const COPIES: u64 = 2;
+/// About what an entry of the log takes besides its request.
+const ENTRY_BYTES: u64 = 256;
 
 /// What a command holds until it is applied.
 pub(super) struct Permits {
-    pub(super) ticket: Ticket,
+    ticket: Ticket,
+    pace: Arc<Pace>,
     _held: [OwnedSemaphorePermit; 3],
+}
+
+impl Permits {
+    /// Gives them back, and counts what the command has cost. Its response may be stored too.
+    pub(super) fn applied(self, reply: &Reply) {
+        self.pace.spend(COPIES * (reply.timing.changed_bytes + reply.outcome.len()) as u64);
+        self.ticket.applied(&reply.timing);
+    }
 }
 
 /// Permits for commands that are proposed and not applied yet, and for their bytes. Far fewer
@@ -54,6 +69,7 @@ pub(super) struct Admission {
     keys: Semaphore,
     /// Entries can be applied long before they are synced here.
     backlog: Backlog,
+    pub(super) pace: Arc<Pace>,
     pub(super) turns: Turns,
 }
 
@@ -67,6 +83,7 @@ impl Admission {
             room_each: AtomicU32::new(1),
             keys: Semaphore::new(PENDING_COMMANDS_MAX),
             backlog,
+            pace: Arc::default(),
             turns: Turns::default(),
         }
     }
@@ -130,7 +147,8 @@ impl Admission {
             let mut ticket = self.turns.enter(command);
             ticket.turn().await;
             let room = self.wait_for_room().await;
-            Permits { ticket, _held: [place, bytes, room] }
+            self.pace.spend(ENTRY_BYTES + command.bytes() as u64);
+            Permits { ticket, pace: self.pace.clone(), _held: [place, bytes, room] }
         };
         // A leader without a majority applies nothing, and releases no permits.
         timeout_at(deadline.into(), permits)
@@ -145,6 +163,7 @@ impl Admission {
             let each = self.room_each.load(Ordering::Relaxed);
             let room = self.room.clone().acquire_many_owned(each).await.expect(NEVER_CLOSED);
             self.backlog.has_room().await;
+            self.pace.has_credit().await;
             // A lower limit also holds for those that have waited.
             if self.room_each.load(Ordering::Relaxed) <= each {
                 return room;
@@ -228,6 +247,19 @@ mod tests {
         assert!(matches!(admit(&admission, false).await, Err(ServiceError::Overloaded(_))));
         let (next, ()) = tokio::join!(admit(&admission, false), async { backlog.remove(1) });
         assert!(next.is_ok());
+    }
+
+    #[tokio::test]
+    async fn what_a_small_command_has_written_delays_the_next() {
+        let admission = Admission::new(Backlog::default());
+        admission.pace.renew(10_000);
+        let mut reply = Reply::default();
+        reply.timing.changed_bytes = 5_000;
+        admit(&admission, false).await.unwrap().applied(&reply);
+
+        assert!(matches!(admit(&admission, false).await, Err(ServiceError::Overloaded(_))));
+        admission.pace.renew(10_000);
+        assert!(admit(&admission, false).await.is_ok());
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use balsa_engine::marks::Mark;
 use balsa_protocol::limits::{COMMAND_RESPONSE_BYTES_MAX, PENDING_COMMANDS_MAX};
 
+use super::admission::COPIES;
 use crate::base::every;
 use crate::write::Writes;
 
@@ -16,9 +17,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const KEYS_SHARE: u64 = 600;
 /// Keys that may be used in each [`INTERVAL`] in any case.
 const KEYS_MIN: u64 = 100;
-/// What a command writes can take this many times its size, until old pages can be used again.
-const COPIES: u64 = 2;
-/// Commands that may be pending even without room: they use the reserve.
+/// Commands that may be pending even without room, if half of the reserve holds their writes.
 const PENDING_COMMANDS_MIN: usize = 8;
 
 impl Writes {
@@ -63,10 +62,13 @@ impl Writes {
         let of_modules =
             view.registry().modules().map(|it| view.limits_for(it).command_write_bytes);
         let write_bytes = of_modules.fold(view.limits().command_write_bytes, u64::max);
+        let (reserve, replies_bytes) = (own.usable_reserve(), view.limits().idempotency_bytes);
+        self.admission.pace.renew(bytes_in_interval(room, reserve));
         self.admission.limit_logged(match budget {
             // The budget limits what they store.
             Some(_) => PENDING_COMMANDS_MAX,
-            None => logged_with_replies_max(room, write_bytes, view.limits().idempotency_bytes),
+            None => logged_with_replies_max(room, write_bytes, replies_bytes)
+                .max(logged_min(reserve, write_bytes)),
         });
         match (budget.is_some(), self.budget_bytes.swap(budget.unwrap_or(0), Ordering::Relaxed) > 0)
         {
@@ -89,11 +91,23 @@ fn new_keys(all: u64, free: u64) -> u64 {
     if are_scarce(all, free) { (free / KEYS_SHARE).max(KEYS_MIN) } else { free }
 }
 
+/// How much of the disks commands may take in the next [`INTERVAL`]. In the two seconds until the
+/// leader surely knows of a full disk, that is the `room`, and a quarter of the `reserve`.
+fn bytes_in_interval(room: u64, reserve: u64) -> u64 {
+    let per_second = room / 2 + reserve / 8;
+    per_second / 1000 * INTERVAL.as_millis() as u64
+}
+
+/// How many commands may be in the log without any room, if each may write `write_bytes`.
+fn logged_min(reserve: u64, write_bytes: u64) -> usize {
+    logged_max(reserve / 2, write_bytes).clamp(1, PENDING_COMMANDS_MIN)
+}
+
 /// How many commands may be in the log before they are applied, if the state may grow by `room`
 /// bytes and each of them may write `write_bytes`.
 fn logged_max(room: u64, write_bytes: u64) -> usize {
     let max = usize::try_from(room / (COPIES * write_bytes)).unwrap_or(usize::MAX);
-    max.clamp(PENDING_COMMANDS_MIN, PENDING_COMMANDS_MAX)
+    max.min(PENDING_COMMANDS_MAX)
 }
 
 /// The same if each may also store a reply, and all large replies have at most `replies_bytes`.
@@ -113,7 +127,7 @@ mod tests {
     fn what_commands_in_the_log_write_fits_on_the_disks() {
         const MIB: u64 = 1 << 20;
         assert_eq!(logged_max(3200 * MIB, 16 * MIB), 100);
-        assert_eq!(logged_max(0, 16 * MIB), 8, "the reserve is for these");
+        assert_eq!([2, 64, 512, 4096].map(|mib| logged_min(mib * MIB, 16 * MIB)), [1, 1, 8, 8]);
         assert_eq!(logged_max(u64::MAX, 16 * MIB), PENDING_COMMANDS_MAX);
         let with_replies = |room| logged_with_replies_max(room * MIB, MIB, 512 * MIB);
         assert_eq!([640, 3024].map(with_replies), [20, 1000]);

@@ -6,6 +6,7 @@ mod gate;
 mod limits;
 mod messages;
 mod openings;
+mod pace;
 mod pipeline;
 mod rates;
 mod sequences;
@@ -435,7 +436,7 @@ impl Writes {
     ) -> Result<Reply> {
         let release = move |reply: &Reply| {
             if let Some(permits) = permits {
-                permits.ticket.applied(&reply.timing);
+                permits.applied(reply);
             }
         };
         if !self.knows_the_time() {

@@ -249,7 +249,7 @@ impl Pipeline {
                 Some(reply) = oldest(&mut self.proposed) => {
                     let command = self.proposed.pop_front().expect("it has a result");
                     if let Ok(reply) = &reply {
-                        command.permits.ticket.applied(&reply.timing);
+                        command.permits.applied(reply);
                         self.writes.meters.proposals.took(command.at.elapsed());
                     }
                     return Some(reply.and_then(executed));
@@ -340,7 +340,7 @@ impl Drop for Pipeline {
             tokio::spawn(async move {
                 for command in proposed {
                     if let Ok(reply) = command.result.await {
-                        command.permits.ticket.applied(&reply.timing);
+                        command.permits.applied(&reply);
                     }
                 }
             });

@@ -8,7 +8,7 @@ use balsa_consensus::config::HOLD;
 use balsa_engine::command::{APPLY_VERSION, OLDEST_APPLY_VERSION};
 use balsa_engine::wasm::binary;
 use balsa_protocol::command::Rule;
-use balsa_protocol::limits::{SMALL_CHECKPOINT_BYTES, STATE_CACHE_BYTES};
+use balsa_protocol::limits::{RESERVE_BYTES_MIN, STATE_CACHE_BYTES};
 use balsa_protocol::text;
 use serde::Deserialize;
 use toml::de::{DeTable, DeValue, Deserializer};
@@ -117,7 +117,7 @@ fn default_cache_bytes(memory_bytes: u64) -> u64 {
 /// The default of `storage.checkpoint_bytes`. A larger checkpoint writes each page for more
 /// changes, but a restart after a crash has more to apply, and a stop has more to write.
 fn default_checkpoint_bytes(cache_bytes: usize) -> u64 {
-    (cache_bytes as u64 / 8).clamp(SMALL_CHECKPOINT_BYTES as u64, 256 * MIB)
+    (cache_bytes as u64 / 8).clamp(32 * MIB, 256 * MIB)
 }
 
 /// The default of `node.client_threads`. Raft and the apply thread keep two cores busy. Memory
@@ -180,8 +180,8 @@ impl Source {
         let checkpoint = format!("storage.checkpoint_bytes = \"{checkpoint} MiB\"");
         if layers.is_default("storage.checkpoint_bytes") {
             file = layers.add(DEFAULT, DeTable::parse(&checkpoint)).map_err(wrong)?;
-            file.storage.adapted.checkpoint_bytes = true;
         }
+        file.storage.reserve_bytes = file.storage.reserve_bytes.max(RESERVE_BYTES_MIN);
         file.storage.adapted.checkpoint_interval =
             layers.is_default("storage.checkpoint_interval_ms");
         let values = read(&layers.table).map_err(wrong)?;

@@ -55,13 +55,18 @@ fn the_cache_grows_with_the_memory() {
 fn checkpoints_grow_with_the_cache_unless_their_size_is_set() {
     let checkpoints = |memory: u64, text| {
         let source = Source { memory_bytes: Some(memory * MIB), ..Source::default() };
-        let storage = source.parse(text).unwrap().storage;
-        (storage.changes_bytes_max() as u64 / MIB, storage.adapted.checkpoint_bytes)
+        source.parse(text).unwrap().storage.changes_bytes_max() as u64 / MIB
     };
-    let sizes = [512, 2048, 4096, 8192, 65_536].map(|memory| checkpoints(memory, "").0);
+    let sizes = [512, 2048, 4096, 8192, 65_536].map(|memory| checkpoints(memory, ""));
     assert_eq!(sizes, [16, 32, 64, 128, 256]);
-    assert_eq!(checkpoints(4096, "storage.cache_bytes = \"1 GiB\""), (128, true));
-    assert_eq!(checkpoints(8192, "storage.checkpoint_bytes = \"32 MiB\""), (32, false));
+    assert_eq!(checkpoints(4096, "storage.cache_bytes = \"1 GiB\""), 128);
+    assert_eq!(checkpoints(8192, "storage.checkpoint_bytes = \"32 MiB\""), 32);
+}
+
+#[test]
+fn a_reserve_that_is_too_small_to_work_in_is_raised() {
+    let reserve = |mib: u64| load(&format!("storage.reserve_bytes = \"{mib} MiB\"")).storage;
+    assert_eq!([0, 32, 65].map(|mib| reserve(mib).reserve_bytes / MIB), [64, 64, 65]);
 }
 
 #[test]
