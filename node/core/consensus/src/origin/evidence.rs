@@ -8,6 +8,16 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+/// The types of the file systems on which a time of birth has been seen to outlast a new mount and
+/// a power cut. Others may make one up, for example at each mount. Btrfs is left out, because
+/// older kernels lose that time when they replay its log after a power cut.
+const TRIED_FILE_SYSTEMS: [u32; 4] = [
+    0x0000_ef53, // ext4
+    0x5846_5342, // XFS
+    0x0102_1994, // tmpfs
+    0x794c_7630, // OverlayFS
+];
+
 /// When a file was created, in nanoseconds. `None` if its file system does not keep that reliably.
 pub type BirthTime = fn(&Path) -> Option<u128>;
 
@@ -48,5 +58,6 @@ impl Evidence {
 
 /// The [`BirthTime`] of a real file system.
 pub fn birth_time(path: &Path) -> Option<u128> {
-    balsa_engine::platform::current().birth_time(path)
+    let birth = balsa_engine::platform::current().birth(path)?;
+    TRIED_FILE_SYSTEMS.contains(&birth.file_system).then_some(birth.time.as_nanos())
 }

@@ -23,26 +23,12 @@ use rustix::process::{
 };
 use rustix::thread::disable_transparent_huge_pages;
 
-use super::{Platform, Portable};
+use super::{Birth, Platform, Portable};
 
 /// Bits of an entry of `/proc/self/pagemap`: in memory, swapped out, mapped from a file.
 const PRESENT: u64 = 1 << 63;
 const SWAPPED: u64 = 1 << 62;
 const OF_FILE: u64 = 1 << 61;
-
-/// The types of the file systems that store a file's time of birth. Others have none, or may make
-/// one up: from other times, from the time zone, or at each mount.
-const KEEP_BIRTH_TIMES: [u32; 9] = [
-    0x0000_ef53, // ext4
-    0x5846_5342, // XFS
-    0x9123_683e, // Btrfs
-    0x2fc1_2fc1, // ZFS
-    0xf2f5_2010, // F2FS
-    0xca45_1a4e, // bcachefs
-    0x0102_1994, // tmpfs
-    0x794c_7630, // OverlayFS
-    0x00c3_6400, // CephFS
-];
 
 /// Linux lists the pages of this process there, 8 bytes each.
 static PAGEMAP: LazyLock<Option<File>> = LazyLock::new(|| {
@@ -86,14 +72,14 @@ impl Platform for Linux {
         (failed == 0).then(|| Duration::from_micros(info.tcpi_rtt.into()))
     }
 
-    fn birth_time(&self, path: &Path) -> Option<u128> {
-        let kind = u32::try_from(statfs(path).ok()?.f_type).ok()?;
+    fn birth(&self, path: &Path) -> Option<Birth> {
+        let file_system = u32::try_from(statfs(path).ok()?.f_type).ok()?;
         let file = statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME).ok()?;
-        if !KEEP_BIRTH_TIMES.contains(&kind) || file.stx_mask & StatxFlags::BTIME.bits() == 0 {
+        if file.stx_mask & StatxFlags::BTIME.bits() == 0 {
             return None;
         }
         let seconds = u64::try_from(file.stx_btime.tv_sec).ok().filter(|it| *it > 0)?;
-        Some(Duration::new(seconds, file.stx_btime.tv_nsec).as_nanos())
+        Some(Birth { file_system, time: Duration::new(seconds, file.stx_btime.tv_nsec) })
     }
 
     fn link_unnamed(&self, file: &File, path: &Path) -> io::Result<()> {

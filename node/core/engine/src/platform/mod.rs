@@ -33,6 +33,15 @@ pub fn current() -> &'static dyn Platform {
     &Portable
 }
 
+/// When a file was created, and who says so.
+#[derive(Debug, Clone, Copy)]
+pub struct Birth {
+    /// The type of its file system, as in Linux's `statfs`.
+    pub file_system: u32,
+    /// Since 1970.
+    pub time: Duration,
+}
+
 struct Portable;
 
 impl Platform for Portable {}
@@ -102,9 +111,9 @@ pub trait Platform {
         matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EILSEQ))
     }
 
-    /// When a file was created, in nanoseconds, if its file system is known to keep that time
-    /// unchanged. Without it, a copy of a data directory looks like the original.
-    fn birth_time(&self, _path: &Path) -> Option<u128> {
+    /// When a file was created, if its file system says. Without it, a copy of a data directory
+    /// looks like the original.
+    fn birth(&self, _path: &Path) -> Option<Birth> {
         None
     }
 
