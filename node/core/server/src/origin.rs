@@ -8,7 +8,7 @@ use balsa_archive::follow::{Options, last_archived};
 use balsa_archive::seal::Seal;
 use balsa_consensus::config as consensus;
 use balsa_consensus::meta;
-use balsa_consensus::origin::{Evidence, Origin, set_aside_if_wanted};
+use balsa_consensus::origin::{Evidence, Origin, ask_for_claim, set_aside_if_wanted};
 use balsa_consensus::start::{Error, blocking};
 use balsa_protocol::ids::ClusterId;
 use tokio::runtime::Builder;
@@ -28,9 +28,9 @@ pub(crate) async fn examine(
     node: consensus::Config,
 ) -> Result<consensus::Config, Error> {
     set_aside_if_wanted(&node).await?;
-    let (read_claim, birth_time, examined) = (config.read_claim, config.birth_time, node.clone());
-    let examine = move || Origin::examine(&examined, Evidence { claim: read_claim(), birth_time });
-    let origin = blocking(examine).await?;
+    let claim = ask_for_claim(&node.data_dir, config.read_claim).await;
+    let (evidence, examined) = (Evidence { claim, birth_time: config.birth_time }, node.clone());
+    let origin = blocking(move || Origin::examine(&examined, evidence)).await?;
 
     let archived_index = match origin.cluster_id().filter(|_| origin.waits().is_none()) {
         Some(cluster) => archived_index(config, cluster).await.unwrap_or(0),

@@ -182,6 +182,12 @@ pub async fn serve(
     node.start_background();
     node.start_archiving(config.open_store);
 
+    let starts_over = async {
+        tokio::select! {
+            why = node.starts_over() => why,
+            why = origin.await_late_claim(config.read_claim) => why,
+        }
+    };
     let ended = tokio::select! {
         wait = stopping::is_due(&node, stateful_set, config.node.drain_wait, stops) => {
             stopping::leave(&node, wait, stops).await;
@@ -212,7 +218,7 @@ pub async fn serve(
             tokio::join!(clients.stop(), others.stop());
             node.close().await.and(Err(start::Error::Retired(why)))
         }
-        why = node.starts_over() => {
+        why = starts_over => {
             tokio::join!(clients.stop(), others.stop());
             let next = if node.is_told_to_stop() { Ok(()) } else { Err(why) };
             node.close().await.and(next.map_err(start::Error::StartsOver))

@@ -187,7 +187,7 @@ checkpoint_interval_ms = {checkpoint_interval_ms}
         config.held_apply_version = versions::held(node);
         config.open_store = crate::archive::open;
         config.birth_time = kernel::birth_time;
-        config.read_claim = || None;
+        config.read_claim = || balsa_consensus::origin::ClaimAnswer::Absent;
         config.storage.always_compile = true;
         // The digests then compare nodes that have a row cache with one that has none.
         config.storage.row_cache_bytes_min = [256 << 10, 2 << 10, 0][node % 3];

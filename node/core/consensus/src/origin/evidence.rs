@@ -1,12 +1,13 @@
 //! What tells a data directory from a copy of it.
 //!
 //! A false alarm takes a healthy node out of its cluster. So only what no restart, no new owner and
-//! no new mount can change counts, and only if it is known both now and from the last start. Inode
-//! and device numbers do not count: some file systems renumber them, and a copy can get the same.
+//! no new mount can change counts, and only if it is known both now and from an earlier start.
+//! Inode and device numbers do not count: some file systems renumber them, and a copy can get the
+//! same.
 
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
+use super::ClaimAnswer;
 
 /// The types of the file systems on which a time of birth has been seen to outlast a new mount and
 /// a power cut. Others may make one up, for example at each mount. Btrfs is left out, because
@@ -21,39 +22,18 @@ const TRIED_FILE_SYSTEMS: [u32; 4] = [
 /// When a file was created, in nanoseconds. `None` if its file system does not keep that reliably.
 pub type BirthTime = fn(&Path) -> Option<u128>;
 
-/// The PersistentVolumeClaim that a node's volume is mounted through.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
-    /// Kubernetes gives each new claim another one, whatever its name.
-    pub uid: String,
-    /// The name of its PersistentVolume.
-    pub volume: String,
-    /// The name of the Velero restore that has created it.
-    pub restore: Option<String>,
-}
-
-impl Claim {
-    /// Whether this claim has another disk than `old`. A new claim alone proves nothing, because it
-    /// may bind the retained volume of the old one. Velero keeps the name of a volume that it
-    /// restores from a cloud's snapshot, but labels the claim.
-    pub(super) fn is_copy_of(&self, old: &Self) -> bool {
-        let is_restored = self.restore.is_some() && self.restore != old.restore;
-        self.uid != old.uid && (self.volume != old.volume || is_restored)
-    }
-}
-
 /// What a starting node can find out about its volume.
 #[derive(Debug, Clone)]
 pub struct Evidence {
     /// Changes with a snapshot of the disk, which keeps the files as they are.
-    pub claim: Option<Claim>,
+    pub claim: ClaimAnswer,
     /// Changes with a copy of the files.
     pub birth_time: BirthTime,
 }
 
 impl Evidence {
     /// Nothing is known, so nothing is a copy.
-    pub const NONE: Self = Self { claim: None, birth_time: |_| None };
+    pub const NONE: Self = Self { claim: ClaimAnswer::Absent, birth_time: |_| None };
 }
 
 /// The [`BirthTime`] of a real file system.

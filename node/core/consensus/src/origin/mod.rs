@@ -9,7 +9,11 @@
 //!
 //! A copy of a cleanly stopped node is how an operator moves a node. It waits only if a member
 //! proves that it is outdated (`cluster/proofs.rs`).
+//!
+//! All rules for the [`Evidence`] are in this module. Other crates only fetch it, from the kernel
+//! and from Kubernetes.
 
+mod claim;
 mod discard;
 mod evidence;
 mod record;
@@ -17,19 +21,21 @@ mod removed;
 #[cfg(test)]
 mod tests;
 
-pub use self::evidence::{BirthTime, Claim, Evidence, birth_time};
+pub use self::claim::{Claim, ClaimAnswer, ReadClaim, ask_for_claim};
+pub use self::evidence::{BirthTime, Evidence, birth_time};
 pub use self::removed::set_aside_if_wanted;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use balsa_engine::marks::Mark;
 use balsa_engine::wasm::{self, Cache, Engine};
 use balsa_protocol::ids::{ClusterId, NodeId};
 use parking_lot::Mutex;
 
-use self::record::{Order, Record, Verdict};
+use self::record::{Judgement, Order, Record, Verdict};
 use crate::config::Config;
 use crate::heal;
 use crate::meta::{self, Error};
@@ -47,8 +53,10 @@ pub struct Origin(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     dir: PathBuf,
-    evidence: Evidence,
+    evidence: Mutex<Evidence>,
     found: Found,
+    /// The stored record is blank.
+    lacks_evidence: AtomicBool,
     verdict: Mutex<Option<Verdict>>,
     /// Held while the files are written.
     writing: Mutex<()>,
@@ -58,7 +66,10 @@ struct Inner {
 #[derive(Debug, Default)]
 struct Found {
     ids: Option<(ClusterId, NodeId)>,
-    note: Option<String>,
+    /// A late claim can still add one.
+    note: OnceLock<String>,
+    /// A late claim that differs makes the node wait.
+    depends_on_claim: bool,
     damage: Option<String>,
     /// With `damage`, nothing else locks the directory.
     _lock: Option<File>,
@@ -71,15 +82,26 @@ impl Origin {
     }
 
     fn new(dir: &Path, evidence: Evidence, found: Found, verdict: Option<Verdict>) -> Self {
-        let (dir, verdict) = (dir.into(), Mutex::new(verdict));
-        Self(Arc::new(Inner { dir, evidence, found, verdict, writing: Mutex::default() }))
+        Self(Arc::new(Inner {
+            dir: dir.into(),
+            evidence: Mutex::new(evidence),
+            found,
+            lacks_evidence: AtomicBool::new(false),
+            verdict: Mutex::new(verdict),
+            writing: Mutex::default(),
+        }))
     }
 
     /// Judges the data directory, and carries out the order of the last process, if there is one.
     pub fn examine(config: &Config, evidence: Evidence) -> Result<Self, Error> {
         let dir = &config.data_dir;
-        let as_new = |note| {
-            let found = Found { ids: meta::ids(dir), note, ..Found::default() };
+        let as_new = |note: Option<String>| {
+            let found = Found {
+                ids: meta::ids(dir),
+                note: note.map(OnceLock::from).unwrap_or_default(),
+                depends_on_claim: Record::load(dir).depends_on_claim(),
+                ..Found::default()
+            };
             Ok(Self::new(dir, evidence.clone(), found, None))
         };
         if !dir.join(record::FILE).exists() {
@@ -87,7 +109,7 @@ impl Origin {
         }
 
         let lock = meta::lock(dir)?;
-        let mut verdict = match judge(dir, &evidence) {
+        let mut verdict = match Record::load(dir).judge(dir, &evidence) {
             Judgement::Original => return as_new(None),
             Judgement::StoppedCopy(sign) => return as_new(Some(warn_of_stopped_copy(&sign))),
             Judgement::Waits(verdict) => verdict,
@@ -120,7 +142,7 @@ impl Origin {
         // It is not stored again, so that the next start tries to open the data once more.
         let damage = verdict.damage.take().or_else(|| heal::damage(dir));
         let _lock = damage.is_some().then_some(lock);
-        let found = Found { ids: Some(ids), note: None, damage, _lock };
+        let found = Found { ids: Some(ids), damage, _lock, ..Found::default() };
         let origin = Self::new(dir, evidence.clone(), found, Some(verdict));
         if let Err(error) = origin.change_verdict(|_| ()) {
             tracing::warn!("{error}");
@@ -135,7 +157,20 @@ impl Origin {
 
     /// What this start has noticed or done, if the node does not wait because of it.
     pub fn note(&self) -> Option<&str> {
-        self.0.found.note.as_deref()
+        self.0.found.note.get().map(String::as_str)
+    }
+
+    /// Why the node has not read its claim yet.
+    pub fn unread_claim(&self) -> Option<String> {
+        match &self.0.evidence.lock().claim {
+            ClaimAnswer::Unknown(why) => Some(why.clone()),
+            ClaimAnswer::Absent | ClaimAnswer::Known(_) => None,
+        }
+    }
+
+    /// Whether neither a time of birth nor a claim would show a copy of the running node.
+    pub fn lacks_evidence(&self) -> bool {
+        self.0.lacks_evidence.load(Ordering::Relaxed)
     }
 
     /// The cluster that the directory belonged to at the start.
@@ -155,25 +190,53 @@ impl Origin {
 
     /// Notes that the node runs here. This must precede its first answer to another node.
     pub fn note_start(&self) -> Result<(), Error> {
-        let (Inner { dir, evidence, .. }, _alone) = (&*self.0, self.0.writing.lock());
+        let _alone = self.0.writing.lock();
         if self.waits().is_some() {
             return Ok(());
         }
-        // The old file may describe another volume. With the mark, a crash would look like a copy.
-        record::store(dir, evidence, None).or_else(|_| record::remove(dir))?;
-        record::mark(dir, true)
+        self.renew_record()?;
+        record::mark(&self.0.dir, true)
     }
 
     /// Notes that the node acknowledges nothing more. A waiting node goes on waiting.
     pub fn note_stop(&self) -> Result<(), Error> {
-        let (Inner { dir, evidence, .. }, _alone) = (&*self.0, self.0.writing.lock());
+        let _alone = self.0.writing.lock();
         if self.waits().is_some() {
             return Ok(());
         }
-        record::mark(dir, false)?;
+        record::mark(&self.0.dir, false)?;
         // With a new file, a copy that is later written over these files is noticed too.
-        let _ = record::store(dir, evidence, None);
+        let _ = record::store(&self.0.dir, &self.evidence(), None);
         Ok(())
+    }
+
+    /// Judges the directory as its start would have done with this answer. Returns why the node
+    /// must wait from now on, if it must.
+    fn note_late_claim(&self, answer: ClaimAnswer) -> Option<String> {
+        let (Inner { dir, found, .. }, _alone) = (&*self.0, self.0.writing.lock());
+        self.0.evidence.lock().claim = answer;
+        if self.unread_claim().is_some() {
+            return None;
+        }
+        tracing::info!("the volume claim can be read now");
+
+        let (mut verdict, mut news) = (self.0.verdict.lock().clone(), None);
+        match Record::load(dir).sign_of_copy(dir, &self.evidence()).filter(|_| verdict.is_none()) {
+            Some(sign) if found.depends_on_claim => {
+                Mark::CopyNoticed.note();
+                news = Some(verdict.insert(Verdict::of_copy(&sign)).why.clone());
+                // Even if it cannot be stored, the node must not clear the mark when it stops.
+                self.0.verdict.lock().clone_from(&verdict);
+            }
+            Some(sign) => _ = found.note.set(warn_of_stopped_copy(&sign)),
+            None => {}
+        }
+
+        let stored = verdict.map_or_else(|| self.renew_record(), |it| self.store_verdict(it));
+        if let Err(error) = stored {
+            tracing::warn!("{error}");
+        }
+        news
     }
 
     /// Makes the node wait because a member has proved that its directory is outdated. This holds
@@ -213,49 +276,39 @@ impl Origin {
 
     /// Changes the verdict if that can be stored. Only an operator's order finds none.
     fn change_verdict(&self, change: impl FnOnce(&mut Verdict)) -> Result<(), Error> {
-        let (Inner { dir, evidence, .. }, _alone) = (&*self.0, self.0.writing.lock());
+        let _alone = self.0.writing.lock();
         let why = "an operator has begun to recover the cluster".into();
         let mut verdict =
             self.0.verdict.lock().clone().unwrap_or(Verdict { why, ..Verdict::default() });
         change(&mut verdict);
+        self.store_verdict(verdict)
+    }
 
-        record::store(dir, evidence, Some(verdict.clone()))?;
-        record::mark(dir, true)?;
+    /// The caller holds `writing`.
+    fn store_verdict(&self, verdict: Verdict) -> Result<(), Error> {
+        record::store(&self.0.dir, &self.evidence(), Some(verdict.clone()))?;
+        record::mark(&self.0.dir, true)?;
         *self.0.verdict.lock() = Some(verdict);
         Ok(())
     }
-}
 
-/// What the files say about a directory.
-#[derive(Debug, PartialEq, Eq)]
-enum Judgement {
-    /// Or there is no evidence.
-    Original,
-    /// With the sign of the copy.
-    StoppedCopy(String),
-    Waits(Verdict),
-}
-
-fn judge(dir: &Path, evidence: &Evidence) -> Judgement {
-    let record = Record::load(dir);
-    let sign = record.sign_of_copy(dir, evidence);
-    if !record::is_marked(dir) {
-        return sign.map_or(Judgement::Original, Judgement::StoppedCopy);
+    /// The caller holds `writing`.
+    fn renew_record(&self) -> Result<(), Error> {
+        let renewed = record::renew(&self.0.dir, &self.evidence());
+        self.0.lacks_evidence.store(Record::load(&self.0.dir).is_blank(), Ordering::Relaxed);
+        renewed
     }
-    match (sign, record.verdict) {
-        // An order was for the original. In a copy, it would start a recovery by itself.
-        (Some(sign), _) => Judgement::Waits(Verdict {
-            why: format!("this data directory is a copy of a running node's: {sign}"),
-            ..Verdict::default()
-        }),
-        (None, Some(verdict)) => Judgement::Waits(verdict),
-        (None, None) => Judgement::Original,
+
+    /// A copy, so that the status never waits for the disk.
+    fn evidence(&self) -> Evidence {
+        self.0.evidence.lock().clone()
     }
 }
 
 /// Whether a node on `dir` would wait, as far as that can be told without a claim.
 pub(crate) fn would_wait(dir: &Path) -> bool {
-    matches!(judge(dir, &Evidence { claim: None, birth_time }), Judgement::Waits(_))
+    let evidence = Evidence { claim: ClaimAnswer::Absent, birth_time };
+    matches!(Record::load(dir).judge(dir, &evidence), Judgement::Waits(_))
 }
 
 /// Makes `dir` an original, because its node has a new id or a new cluster.

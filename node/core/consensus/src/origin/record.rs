@@ -1,4 +1,5 @@
-//! The file `origin`, and the mark of a running node.
+//! All that a data directory remembers of its volume: the file `origin`, and the mark of a running
+//! node.
 //!
 //! `origin` has its own time of birth, so a copy of the file contradicts itself.
 //!
@@ -13,19 +14,33 @@ use std::path::Path;
 use balsa_protocol::ids::ClusterId;
 use serde::{Deserialize, Serialize};
 
-use super::{Claim, Evidence};
+use super::{Claim, ClaimAnswer, Evidence};
 use crate::meta::{self, Error, LOCK, io_error};
 
 pub(super) const FILE: &str = "origin";
 
-/// The contents of the file. Unknown keys are ignored.
+/// The contents of the file, and the mark. Unknown keys are ignored.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Record {
     /// As text, because TOML has only 64 bits.
     born_ns: Option<String>,
+    /// The last one that was known.
     claim: Option<Claim>,
     /// It counts only with the mark.
-    pub(super) verdict: Option<Verdict>,
+    verdict: Option<Verdict>,
+    /// The last node in the directory has not stopped cleanly.
+    #[serde(skip)]
+    is_marked: bool,
+}
+
+/// What a record and the present evidence say about a directory.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Judgement {
+    /// Or there is no evidence.
+    Original,
+    /// With the sign of the copy.
+    StoppedCopy(String),
+    Waits(Verdict),
 }
 
 /// The node must not vote under its id any more.
@@ -39,6 +54,14 @@ pub(super) struct Verdict {
     /// An operator recovers the cluster from a log that has all of this one. A restart ends that.
     pub(super) is_covered: bool,
     pub(super) order: Option<Order>,
+}
+
+impl Verdict {
+    /// For a directory that shows this `sign` of a copy, and was not stopped cleanly.
+    pub(super) fn of_copy(sign: &str) -> Self {
+        let why = format!("this data directory is a copy of a running node's: {sign}");
+        Self { why, ..Self::default() }
+    }
 }
 
 /// What the next start does before it opens the directory.
@@ -58,29 +81,76 @@ impl Record {
     pub(super) fn load(dir: &Path) -> Self {
         let text = fs::read_to_string(dir.join(FILE)).unwrap_or_default();
         let whole = text.split_once('\n').filter(|(_, rest)| meta::seal(rest) == text);
-        whole.and_then(|(_, rest)| toml::from_str(rest).ok()).unwrap_or_default()
+        let stored: Self =
+            whole.and_then(|(_, rest)| toml::from_str(rest).ok()).unwrap_or_default();
+        Self { is_marked: fs::metadata(dir.join(LOCK)).is_ok_and(|file| file.len() > 0), ..stored }
+    }
+
+    /// Whether another claim would make the node wait.
+    pub(super) fn depends_on_claim(&self) -> bool {
+        self.is_marked && self.claim.is_some()
+    }
+
+    /// Whether nothing could show that a directory with this record is a copy.
+    pub(super) fn is_blank(&self) -> bool {
+        self.born_ns.is_none() && self.claim.is_none()
+    }
+
+    pub(super) fn judge(self, dir: &Path, now: &Evidence) -> Judgement {
+        let sign = self.sign_of_copy(dir, now);
+        if !self.is_marked {
+            return sign.map_or(Judgement::Original, Judgement::StoppedCopy);
+        }
+        // An order was for the original. In a copy, it would start a recovery by itself.
+        let verdict = sign.as_deref().map(Verdict::of_copy).or(self.verdict);
+        verdict.map_or(Judgement::Original, Judgement::Waits)
     }
 
     /// What shows that `dir` is a copy of the directory in which this was stored.
     pub(super) fn sign_of_copy(&self, dir: &Path, now: &Evidence) -> Option<String> {
-        if let Some((old, new)) = self.claim.as_ref().zip(now.claim.as_ref())
-            && new.is_copy_of(old)
+        if let (Some(old), ClaimAnswer::Known(new)) = (&self.claim, &now.claim)
+            && new.uid != old.uid
         {
-            return Some(format!("its volume claim has the UID {}, not {}", new.uid, old.uid));
+            return Some(format!(
+                "its volume claim has the UID {} and the volume {}, not {} and {}",
+                new.uid, new.volume, old.uid, old.volume
+            ));
         }
         let born_ns = (now.birth_time)(&dir.join(FILE))?.to_string();
         (*self.born_ns.as_ref()? != born_ns).then(|| "its files were created anew".into())
     }
+
+    /// This, unless it describes another volume than that of `dir`.
+    fn of_same_volume(self, dir: &Path, now: &Evidence) -> Option<Self> {
+        self.sign_of_copy(dir, now).is_none().then_some(self)
+    }
+}
+
+/// Stores the evidence of a node that does not wait. On a full disk, the old file stays if it is
+/// still true. Otherwise it is removed, because with the mark, a crash would look like a copy.
+pub(super) fn renew(dir: &Path, now: &Evidence) -> Result<(), Error> {
+    store(dir, now, None).or_else(|_| match Record::load(dir).of_same_volume(dir, now) {
+        Some(Record { verdict: None, .. }) => Ok(()),
+        _ => remove(dir),
+    })
 }
 
 /// Durably replaces the file with a new one, which describes the present volume.
 pub(super) fn store(dir: &Path, now: &Evidence, verdict: Option<Verdict>) -> Result<(), Error> {
+    let claim = match &now.claim {
+        ClaimAnswer::Absent => None,
+        ClaimAnswer::Unknown(_) => {
+            Record::load(dir).of_same_volume(dir, now).and_then(|it| it.claim)
+        }
+        ClaimAnswer::Known(claim) => Some(claim.clone()),
+    };
+
     // `replace` writes into this file, and renames it. Neither changes its time of birth.
     let new = dir.join(format!("{FILE}.new"));
     File::create(&new).map_err(io_error("create", &new))?;
     let born_ns = (now.birth_time)(&new).map(|time| time.to_string());
 
-    let record = Record { born_ns, claim: now.claim.clone(), verdict };
+    let record = Record { born_ns, claim, verdict, ..Record::default() };
     let text = toml::to_string(&record).expect("texts are valid TOML");
     meta::replace(dir, FILE, &meta::seal(&text))
 }
@@ -92,11 +162,6 @@ pub(super) fn remove(dir: &Path) -> Result<(), Error> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed.map_err(io_error("remove", &path)).and_then(|()| meta::sync_dir(dir)),
     }
-}
-
-/// Whether the last node in `dir` has not stopped cleanly.
-pub(super) fn is_marked(dir: &Path) -> bool {
-    fs::metadata(dir.join(LOCK)).is_ok_and(|file| file.len() > 0)
 }
 
 /// Durably sets or clears the mark.

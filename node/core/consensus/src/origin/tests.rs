@@ -9,8 +9,8 @@ use crate::meta::Meta;
 use crate::raft::types::Member;
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
-const HERE: Evidence = Evidence { claim: None, birth_time: |_| Some(1) };
-const COPIED: Evidence = Evidence { claim: None, birth_time: |_| Some(2) };
+const HERE: Evidence = Evidence { claim: ClaimAnswer::Absent, birth_time: |_| Some(1) };
+const COPIED: Evidence = Evidence { claim: ClaimAnswer::Absent, birth_time: |_| Some(2) };
 
 fn config(dir: &Path) -> Config {
     let own = Member::default();
@@ -73,9 +73,21 @@ fn is_quiet(origin: &Origin) -> bool {
     origin.waits().is_none() && origin.note().is_none()
 }
 
-fn claimed(uid: &str, volume: &str, restore: Option<&str>) -> Evidence {
-    let claim = Claim { uid: uid.into(), volume: volume.into(), restore: restore.map(Into::into) };
-    Evidence { claim: Some(claim), ..HERE }
+fn known(uid: &str) -> ClaimAnswer {
+    ClaimAnswer::Known(Claim { uid: uid.into(), volume: "pv-1".into() })
+}
+
+fn claimed(uid: &str) -> Evidence {
+    Evidence { claim: known(uid), ..HERE }
+}
+
+fn in_outage() -> Evidence {
+    Evidence { claim: ClaimAnswer::Unknown("the API is away".into()), ..HERE }
+}
+
+/// From now on, the record cannot be replaced.
+fn fill_disk(dir: &TempDir) {
+    fs::create_dir(dir.path().join("origin.new")).unwrap();
 }
 
 #[test]
@@ -110,32 +122,104 @@ fn a_copy_of_a_stopped_node_warns_once_and_becomes_the_original() {
 }
 
 #[test]
-fn only_a_claim_on_another_disk_is_a_copy() {
-    let original = || claimed("a", "pv-1", Some("march"));
-    for (now, is_copy, case) in [
-        (original(), false, "enlarged or attached again"),
-        (claimed("a", "pv-1", Some("april")), false, "labelled by a restore that skipped it"),
-        (claimed("b", "pv-1", None), false, "a new claim for the retained volume"),
-        (claimed("b", "pv-1", Some("march")), false, "the same, from the old manifest"),
-        (claimed("b", "pv-2", None), true, "a CSI snapshot"),
-        (claimed("b", "pv-1", Some("april")), true, "a cloud's snapshot by Velero"),
-    ] {
+fn each_new_claim_is_a_copy_even_with_the_old_volumes_name() {
+    let dir = member();
+    start(&dir, claimed("a"));
+    assert!(is_quiet(&start(&dir, claimed("a"))));
+    assert!(start(&dir, claimed("b")).waits().unwrap().contains("has the UID b"));
+}
+
+#[test]
+fn a_stopped_node_can_move_to_a_new_claim() {
+    let dir = member();
+    start(&dir, claimed("a")).note_stop().unwrap();
+    let moved = start(&dir, claimed("b"));
+    assert!(moved.waits().is_none() && moved.note().is_some());
+    assert!(is_quiet(&start(&dir, claimed("b"))), "after a crash");
+}
+
+#[test]
+fn a_claim_is_remembered_over_starts_and_stops_that_cannot_read_it() {
+    let dir = member();
+    start(&dir, claimed("a"));
+    start(&dir, in_outage()).note_stop().unwrap();
+    let node = start(&dir, in_outage());
+    assert!(is_quiet(&node) && node.unread_claim().is_some());
+    assert!(start(&dir, claimed("b")).waits().is_some());
+}
+
+#[test]
+fn a_first_claim_that_is_read_late_is_stored() {
+    let dir = member();
+    let node = start(&dir, Evidence { birth_time: |_| None, ..in_outage() });
+    assert_eq!(node.note_late_claim(in_outage().claim), None);
+    assert!(node.lacks_evidence() && node.unread_claim().is_some());
+
+    assert_eq!(node.note_late_claim(known("a")), None);
+    assert!(is_quiet(&node) && !node.lacks_evidence() && node.unread_claim().is_none());
+    assert!(start(&dir, claimed("b")).waits().is_some());
+}
+
+#[test]
+fn a_new_claim_that_is_read_late_makes_the_copy_of_a_running_node_wait() {
+    for is_full in [false, true] {
         let dir = member();
-        start(&dir, original());
-        assert_eq!(start(&dir, now).waits().is_some(), is_copy, "{case}");
+        start(&dir, claimed("a"));
+        let copy = start(&dir, in_outage());
+        if is_full {
+            fill_disk(&dir);
+        }
+        assert!(copy.note_late_claim(known("b")).unwrap().contains("copy of a running node's"));
+        copy.note_stop().unwrap();
+        assert_eq!(start(&dir, claimed("b")).waits(), copy.waits());
     }
 }
 
 #[test]
-fn evidence_that_is_missing_at_either_start_proves_nothing() {
+fn a_move_during_an_outage_is_no_restore() {
     let dir = member();
-    let other = || Evidence { birth_time: COPIED.birth_time, ..claimed("b", "pv-2", None) };
-    for evidence in [claimed("a", "pv-1", None), Evidence::NONE, other()] {
+    start(&dir, claimed("a")).note_stop().unwrap();
+    let moved = start(&dir, in_outage());
+    assert_eq!(moved.note_late_claim(known("b")), None);
+    assert!(moved.note().unwrap().contains("copy of a stopped node's"));
+    start(&dir, claimed("b")).note_stop().unwrap();
+
+    // The files show the next move, so the old claim is not that of this volume.
+    start(&dir, Evidence { claim: in_outage().claim, ..COPIED });
+    assert!(is_quiet(&start(&dir, Evidence { claim: known("c"), ..COPIED })), "after a crash");
+}
+
+#[test]
+fn a_start_asks_longer_only_if_its_vote_depends_on_the_claim() {
+    let dir = member();
+    let usual = claim::patience(dir.path());
+    start(&dir, HERE);
+    assert_eq!(claim::patience(dir.path()), usual);
+    let node = start(&dir, claimed("a"));
+    assert!(claim::patience(dir.path()) > usual);
+    node.note_stop().unwrap();
+    assert_eq!(claim::patience(dir.path()), usual);
+}
+
+#[test]
+fn evidence_that_is_absent_at_either_start_proves_nothing() {
+    let dir = member();
+    let other = Evidence { claim: known("second"), ..COPIED };
+    for evidence in [claimed("a"), Evidence::NONE, other] {
         assert!(is_quiet(&start(&dir, evidence)));
     }
     let path = dir.path().join(record::FILE);
-    fs::write(&path, fs::read_to_string(&path).unwrap().replace("pv-2", "pv-3")).unwrap();
-    assert!(is_quiet(&start(&dir, claimed("a", "pv-1", None))), "the file is damaged");
+    fs::write(&path, fs::read_to_string(&path).unwrap().replace("second", "third")).unwrap();
+    assert!(is_quiet(&start(&dir, claimed("a"))), "the file is damaged");
+}
+
+#[test]
+fn a_full_disk_keeps_the_evidence_that_is_still_true() {
+    let dir = member();
+    start(&dir, claimed("a"));
+    fill_disk(&dir);
+    assert!(!start(&dir, claimed("a")).lacks_evidence());
+    assert!(start(&dir, claimed("b")).waits().is_some());
 }
 
 #[test]
@@ -153,10 +237,9 @@ fn an_earlier_release_voids_the_mark_and_the_verdict() {
 
 #[test]
 fn a_full_disk_causes_no_false_alarm() {
-    let fill = |dir: &TempDir| fs::create_dir(dir.path().join("origin.new")).unwrap();
     let dir = member();
     let node = start(&dir, HERE);
-    fill(&dir);
+    fill_disk(&dir);
     node.note_stop().unwrap();
     assert!(start(&dir, COPIED).waits().is_none(), "it was moved to a larger disk");
     assert!(is_quiet(&start(&dir, COPIED)), "it could not store its new origin, and crashed");
@@ -164,7 +247,7 @@ fn a_full_disk_causes_no_false_alarm() {
 
 #[test]
 fn real_files_are_a_copy_only_if_they_were_created_anew() {
-    let (dir, real) = (member(), || Evidence { claim: None, birth_time });
+    let (dir, real) = (member(), || Evidence { claim: ClaimAnswer::Absent, birth_time });
     start(&dir, real());
     let (path, renamed) = (dir.path().join(record::FILE), dir.path().join("renamed"));
     fs::set_permissions(&path, fs::Permissions::from_mode(0o660)).unwrap();

@@ -1,14 +1,11 @@
 //! Whether this node serves calls, and why not.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use tokio::sync::SetOnce;
 
 use crate::service::{Result, ServiceError};
-
-/// How long a node tells of a restore that it has dealt with.
-const RESTORE_NOTE_TIME: Duration = Duration::from_secs(24 * 3600);
 
 /// The state of a node between its start and its end.
 #[derive(Debug, Default)]
@@ -20,8 +17,6 @@ pub(crate) struct Lifecycle {
     outside: Mutex<Option<String>>,
     /// When this process became one of the first members of a new, empty cluster.
     bootstrapped: SetOnce<Instant>,
-    /// What its start has found out about a copy of its data directory, and when.
-    restore_note: SetOnce<(String, Instant)>,
     /// Why a new process must go on.
     starts_over: SetOnce<String>,
 }
@@ -135,16 +130,6 @@ impl Lifecycle {
     /// Why this node waits after a restore of volumes, and what its operator can do.
     pub(crate) fn restored(&self) -> Option<String> {
         self.facts.lock().restored.clone()
-    }
-
-    pub(super) fn set_restore_note(&self, note: String) {
-        let _ = self.restore_note.set((note, Instant::now()));
-    }
-
-    /// What has lately happened because of a copy of the data directory, unless the node waits.
-    pub(crate) fn restore_note(&self) -> Option<String> {
-        let (note, at) = self.restore_note.get()?;
-        (at.elapsed() < RESTORE_NOTE_TIME && self.restored().is_none()).then(|| note.clone())
     }
 
     pub(super) fn start_over(&self, why: String) {

@@ -1,6 +1,7 @@
 //! Ends the wait of a node whose data directory was [restored](balsa_consensus::origin).
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use balsa_consensus::cluster::Cluster;
 use balsa_consensus::meta;
@@ -10,6 +11,8 @@ use balsa_protocol::ids::ClusterId;
 
 use super::Lifecycle;
 
+/// How long a node tells of a restore that it has dealt with.
+const NOTE_TIME: Duration = Duration::from_secs(24 * 3600);
 /// What happens next to a waiting node, until an operator orders a recovery.
 const BEFORE_AN_ORDER: &str = "It rejoins by itself once a majority of the other nodes has a \
                                leader. If that majority is gone, run `balsa recover --all` once";
@@ -23,6 +26,7 @@ pub(crate) struct Restored {
     origin: Origin,
     cluster: Arc<Cluster>,
     lifecycle: Arc<Lifecycle>,
+    started: Instant,
 }
 
 impl Restored {
@@ -32,12 +36,26 @@ impl Restored {
         cluster: &Arc<Cluster>,
         lifecycle: &Arc<Lifecycle>,
     ) -> Arc<Self> {
-        let restored = Self { origin, cluster: cluster.clone(), lifecycle: lifecycle.clone() };
-        if let Some(note) = restored.origin.note() {
-            lifecycle.set_restore_note(note.into());
-        }
+        let (cluster, lifecycle) = (cluster.clone(), lifecycle.clone());
+        let restored = Self { origin, cluster, lifecycle, started: Instant::now() };
         restored.announce_wait(BEFORE_AN_ORDER);
         Arc::new(restored)
+    }
+
+    /// What has lately happened because of a copy of the data directory, unless the node waits.
+    pub(crate) fn note(&self) -> Option<&str> {
+        let is_shown = self.started.elapsed() < NOTE_TIME && self.lifecycle.restored().is_none();
+        self.origin.note().filter(|_| is_shown)
+    }
+
+    /// Why this node has not read its claim yet.
+    pub(crate) fn unread_claim(&self) -> Option<String> {
+        self.origin.unread_claim()
+    }
+
+    /// Whether nothing on this node's volume would show a restore.
+    pub(crate) fn lacks_evidence(&self) -> bool {
+        self.origin.lacks_evidence()
     }
 
     /// The cluster of the data directory, even if its data cannot be opened.

@@ -45,7 +45,7 @@ pub(crate) use self::settings::DEFAULTS;
 pub use self::settings::{Effect, Error, Settings, Source};
 pub use self::target::Target;
 pub(crate) use self::webhook::{Scheme, Webhook};
-use balsa_consensus::origin::{BirthTime, Claim, Origin};
+use balsa_consensus::origin::{BirthTime, Origin, ReadClaim};
 use balsa_consensus::raft::types::Member;
 use balsa_engine::policy::Policy;
 use balsa_engine::wasm::embedded;
@@ -102,8 +102,8 @@ pub struct Config {
     pub open_store: OpenStore,
     /// Tells copies of files from their originals. The simulator has its own.
     pub birth_time: BirthTime,
-    /// Asks Kubernetes for the claim of the node's volume. It may block.
-    pub read_claim: fn() -> Option<Claim>,
+    /// Asks Kubernetes for the claim of the node's volume.
+    pub read_claim: ReadClaim,
     /// From [`consensus::HOLD`].
     pub held_apply_version: Option<u32>,
     /// The merged keys, to be shown and compared.

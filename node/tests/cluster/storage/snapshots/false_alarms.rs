@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use super::{ARCHIVE, COMMAND, Snapshot, await_archive, has, ids, put, start_with_a_key};
-use crate::harness::{Cluster, Setup};
+use crate::harness::{Cluster, Setup, until};
 use crate::members::moves::stop_all;
 
 /// Starts the stopped nodes, and checks that the same members serve without a word of a restore.
@@ -66,10 +66,16 @@ async fn a_file_system_without_birth_times_gives_no_evidence() {
         Snapshot::take(node).restore_files(node);
     }
     assert_starts_as_before(&mut cluster, &before).await;
+    until("the status names the nodes", async || {
+        let said = cluster.balsa(&["status"]).await.out;
+        said.contains("would show a restore of balsa-0, balsa-1, balsa-2,").then_some(())
+    })
+    .await;
 
     stop_all(&mut cluster).await;
     cluster.nodes.iter_mut().for_each(|node| node.environment.clear());
     assert_starts_as_before(&mut cluster, &before).await;
+    assert!(!cluster.nodes[0].tells_own_status().await.lacks_evidence);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

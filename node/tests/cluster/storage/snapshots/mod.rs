@@ -1,5 +1,6 @@
 //! Nodes on volumes that were restored from snapshots, and `balsa recover --all`.
 
+mod claims;
 mod drills;
 mod false_alarms;
 mod one_volume;

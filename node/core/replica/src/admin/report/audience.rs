@@ -47,6 +47,9 @@ pub(super) fn withhold_files(node: &mut NodeStatus, public: &[String]) {
     if node.problems.len() < count {
         node.problems.push(format!("it has a problem with its files; {FOR_OPERATORS}"));
     }
+    if !node.unread_claim.is_empty() {
+        node.unread_claim = format!("cannot read the volume claim; {FOR_OPERATORS}");
+    }
     if let Some(archive) = &mut node.archive {
         archive.url.clear();
         for text in [&mut archive.gap, &mut archive.error].into_iter().filter(|it| !it.is_empty()) {

@@ -199,7 +199,7 @@ impl Report {
         }
         set(&metrics.fenced, i64::from(self.lifecycle.is_fenced()));
         set(&metrics.restored, i64::from(self.lifecycle.restored().is_some()));
-        set(&metrics.restore_noticed, i64::from(self.lifecycle.restore_note().is_some()));
+        set(&metrics.restore_noticed, i64::from(self.restored.note().is_some()));
         set(&metrics.states_undecided, i64::from(self.lifecycle.undecided().is_some()));
     }
 

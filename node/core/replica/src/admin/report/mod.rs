@@ -3,6 +3,7 @@
 mod archive;
 mod audience;
 mod effects;
+mod evidence;
 mod gauges;
 mod laggards;
 mod leaders;
@@ -29,7 +30,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use self::warnings::expires_soon;
-use crate::base::{Applied, Base, Files, Lifecycle, Quorum, Volume};
+use crate::base::{Applied, Base, Files, Lifecycle, Quorum, Restored, Volume};
 use crate::desired::urls;
 use crate::health::{
     Agreement, Clock, Departure, Elections, Fitness, Health, OtherClusters, PeerStatus, Rules,
@@ -55,6 +56,7 @@ pub(crate) struct Report {
     applied: Arc<Applied>,
     lifecycle: Arc<Lifecycle>,
     quorum: Arc<Quorum>,
+    restored: Arc<Restored>,
     volume: Arc<Volume>,
     files: Files,
     meters: Meters,
@@ -87,6 +89,7 @@ impl Report {
             applied: base.applied.clone(),
             lifecycle: base.lifecycle.clone(),
             quorum: base.quorum.clone(),
+            restored: base.restored.clone(),
             volume: base.volume.clone(),
             files: base.files.clone(),
             meters: base.meters.clone(),
@@ -208,6 +211,7 @@ impl Report {
         }
         let closed = view.policy().is_closed().then(|| CLOSED.to_owned());
         let notes = self.new_cluster(&nodes).into_iter().chain(closed).chain(names);
+        let notes = notes.chain(evidence::note(&nodes));
         admin::StatusResponse {
             cluster_id: self.cluster.peers().cluster().map(|id| id.to_string()).unwrap_or_default(),
             answered_by: self.cluster.own_name().to_owned(),
@@ -272,7 +276,9 @@ impl Report {
             version: env!("CARGO_PKG_VERSION").into(),
             fenced: self.lifecycle.fenced().unwrap_or_default(),
             restored: self.lifecycle.restored().unwrap_or_default(),
-            restore_note: self.lifecycle.restore_note().unwrap_or_default(),
+            restore_note: self.restored.note().unwrap_or_default().into(),
+            unread_claim: self.restored.unread_claim().unwrap_or_default(),
+            lacks_evidence: self.restored.lacks_evidence(),
             time_ms: progress.time_ms,
             recent: self.applied.recent_digests(DIGESTS_SENT),
             desired: Some(files.desired.clone()),

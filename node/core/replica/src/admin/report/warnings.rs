@@ -226,6 +226,7 @@ fn warnings_of(node: &admin::NodeStatus) -> Vec<String> {
     if !node.restore_note.is_empty() {
         warnings.push(format!("{name}: {}", node.restore_note));
     }
+    warnings.extend(super::evidence::warning(node));
     warnings.extend(node.problems.iter().map(|problem| format!("{name}: {problem}")));
     let restart = |key| format!("{name} needs a restart for {key}");
     warnings.extend(node.restart_for.iter().map(restart));
