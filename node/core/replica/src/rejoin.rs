@@ -58,7 +58,7 @@ impl Rejoin {
     async fn try_to_rejoin(&self) -> Result<(), String> {
         let (identity, peers) = (self.cluster.identity(), self.cluster.peers());
         let beyond = identity.beyond.iter().filter(|member| member.name != identity.own.name);
-        let met = meet(peers, &identity.cluster_name, identity.others().chain(beyond)).await;
+        let mut met = meet(peers, &identity.cluster_name, identity.others().chain(beyond)).await;
         let Some(working) = working_cluster(&met) else { return Ok(()) };
         if !self.restored.cluster_id().is_some_and(|own| working == own || working.succeeds(own)) {
             return Err(format!(
@@ -69,10 +69,11 @@ impl Rejoin {
 
         // The directory that a moved member has left behind learns so here, and retires instead.
         self.peers.exchange_status().await;
-        match peers.moves().superseded() {
-            Some(_) => Ok(()),
-            None => self.restored.join(working).await,
+        if peers.moves().superseded().is_some() {
+            return Ok(());
         }
+        met.retain(|one| one.cluster == working);
+        self.restored.join(working, &met).await
     }
 
     fn compare_with_archive(&self) {

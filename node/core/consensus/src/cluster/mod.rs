@@ -3,6 +3,7 @@
 mod changes;
 mod commit_time;
 pub(crate) mod copy;
+mod entry_hash;
 mod failover;
 mod inbound;
 mod leader_commit;

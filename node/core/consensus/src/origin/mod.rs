@@ -137,8 +137,6 @@ impl Origin {
         let Some(ids) = meta::ids(dir) else { return as_new(None) };
 
         Mark::CopyNoticed.note();
-        // While this node was down, an operator may have chosen another log, which lacks entries.
-        verdict.is_covered = false;
         // It is not stored again, so that the next start tries to open the data once more.
         let damage = verdict.damage.take().or_else(|| heal::damage(dir));
         let _lock = damage.is_some().then_some(lock);
@@ -253,9 +251,8 @@ impl Origin {
     }
 
     /// Makes the node wait for a cluster that an operator recovers from another node's log.
-    /// `is_covered` says that this node has no entry which that log lacks.
-    pub fn give_way(&self, is_covered: bool) -> Result<(), Error> {
-        self.change_verdict(|verdict| verdict.is_covered = is_covered)
+    pub fn give_way(&self) -> Result<(), Error> {
+        self.change_verdict(|_| ())
     }
 
     /// Orders the next start to recover the cluster `old` from this node's log.
@@ -263,15 +260,12 @@ impl Origin {
         self.change_verdict(|verdict| _ = verdict.order.get_or_insert(Order::Lead(old.successor())))
     }
 
-    /// Orders the next start to begin as a new node. A recovered cluster may lack entries of this
-    /// node, so the data is then kept, unless the operator has seen that it has none.
-    pub fn order_to_join(&self, is_recovered: bool) -> Result<(), Error> {
+    /// Orders the next start to begin as a new node. It keeps the old data aside, unless the
+    /// cluster is known to have all entries of this node's log: `is_covered`.
+    pub fn order_to_join(&self, is_covered: bool) -> Result<(), Error> {
         let id = self.0.found.ids.map_or_else(NodeId::random, |(_, id)| id);
-        self.change_verdict(|verdict| {
-            let keeps = is_recovered && !verdict.is_covered;
-            let order = if keeps { Order::Keep(format!("replaced-{id}")) } else { Order::Delete };
-            verdict.order.get_or_insert(order);
-        })
+        let order = if is_covered { Order::Delete } else { Order::Keep(format!("replaced-{id}")) };
+        self.change_verdict(|verdict| _ = verdict.order.get_or_insert(order))
     }
 
     /// Changes the verdict if that can be stored. Only an operator's order finds none.
@@ -335,7 +329,13 @@ fn replace(dir: &Path, verdict: &Verdict, keep: Option<&Path>) -> Result<String,
 
     let data = keep.map_or_else(
         || "has deleted its old data".into(),
-        |keep| format!("has moved its old data to {}, which you can delete", keep.display()),
+        |keep| {
+            format!(
+                "has moved its old data to {}, because the cluster may lack some of it. Delete \
+                 that directory if you miss nothing",
+                keep.display()
+            )
+        },
     );
     let note = format!("{}. So this node joins as a new member, and {data}", verdict.why);
     tracing::warn!("{note}");

@@ -51,8 +51,6 @@ pub(super) struct Verdict {
     pub(super) why: String,
     /// Why the last start could not use the log or the state.
     pub(super) damage: Option<String>,
-    /// An operator recovers the cluster from a log that has all of this one. A restart ends that.
-    pub(super) is_covered: bool,
     pub(super) order: Option<Order>,
 }
 

@@ -267,17 +267,13 @@ fn real_files_are_a_copy_only_if_they_were_created_anew() {
 
 #[test]
 fn a_node_that_rejoins_keeps_its_data_only_if_the_cluster_may_lack_it() {
-    for (is_recovered, is_covered, is_kept) in
-        [(false, false, false), (true, true, false), (true, false, true)]
-    {
+    for is_kept in [false, true] {
         let dir = member();
         let (_, id) = meta::ids(dir.path()).unwrap();
         let others = [meta::TLS_MODES, "notes.txt"].map(|name| dir.path().join(name));
         others.iter().for_each(|path| fs::write(path, "").unwrap());
         start(&dir, HERE);
-        let copy = start(&dir, COPIED);
-        copy.give_way(is_covered).unwrap();
-        copy.order_to_join(is_recovered).unwrap();
+        start(&dir, COPIED).order_to_join(!is_kept).unwrap();
 
         let new = start(&dir, COPIED);
         assert!(new.waits().is_none() && new.note().unwrap().contains("joins as a new member"));
@@ -290,18 +286,6 @@ fn a_node_that_rejoins_keeps_its_data_only_if_the_cluster_may_lack_it() {
 }
 
 #[test]
-fn a_node_that_was_down_during_a_second_attempt_keeps_its_data() {
-    let dir = member();
-    let (_, id) = meta::ids(dir.path()).unwrap();
-    start(&dir, HERE).give_way(true).unwrap();
-
-    // The chosen node is lost, and the operator recovers from an older log without this node.
-    start(&dir, HERE).order_to_join(true).unwrap();
-    start(&dir, HERE);
-    assert!(dir.path().join(format!("replaced-{id}/log/0000000001.log")).exists());
-}
-
-#[test]
 #[cfg(target_os = "linux")]
 fn a_log_on_another_file_system_is_kept_too() {
     let (dir, other) = (member(), tempfile::tempdir_in("/dev/shm").unwrap());
@@ -310,7 +294,7 @@ fn a_log_on_another_file_system_is_kept_too() {
     std::os::unix::fs::symlink(other.path(), dir.path().join("log")).unwrap();
     fs::write(other.path().join("0000000001.log"), "entries").unwrap();
     start(&dir, HERE);
-    start(&dir, COPIED).order_to_join(true).unwrap();
+    start(&dir, COPIED).order_to_join(false).unwrap();
 
     start(&dir, COPIED);
     let kept = dir.path().join(format!("replaced-{id}/log/0000000001.log"));

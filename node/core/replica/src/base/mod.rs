@@ -2,6 +2,7 @@
 
 mod applied;
 pub(crate) mod confirmed;
+mod coverage;
 mod disks;
 pub(crate) mod lag;
 mod lifecycle;

@@ -6,10 +6,12 @@ use std::time::{Duration, Instant};
 use balsa_consensus::cluster::Cluster;
 use balsa_consensus::meta;
 use balsa_consensus::origin::Origin;
+use balsa_consensus::raft::bootstrap::Met;
 use balsa_consensus::start::blocking;
 use balsa_protocol::ids::ClusterId;
 
 use super::Lifecycle;
+use super::coverage::Coverage;
 
 /// How long a node tells of a restore that it has dealt with.
 const NOTE_TIME: Duration = Duration::from_secs(24 * 3600);
@@ -26,6 +28,7 @@ pub(crate) struct Restored {
     origin: Origin,
     cluster: Arc<Cluster>,
     lifecycle: Arc<Lifecycle>,
+    coverage: Coverage,
     started: Instant,
 }
 
@@ -36,8 +39,9 @@ impl Restored {
         cluster: &Arc<Cluster>,
         lifecycle: &Arc<Lifecycle>,
     ) -> Arc<Self> {
+        let coverage = Coverage::new(cluster);
         let (cluster, lifecycle) = (cluster.clone(), lifecycle.clone());
-        let restored = Self { origin, cluster, lifecycle, started: Instant::now() };
+        let restored = Self { origin, cluster, lifecycle, coverage, started: Instant::now() };
         restored.announce_wait(BEFORE_AN_ORDER);
         Arc::new(restored)
     }
@@ -68,10 +72,11 @@ impl Restored {
         self.origin.damage().map(Into::into)
     }
 
-    /// Durably ends this node's part in its cluster. It joins the recovered cluster when that runs.
-    /// `is_covered` says that the chosen log has all of this one, so the data need not be kept.
-    pub(crate) async fn give_way(&self, is_covered: bool) -> Result<(), String> {
-        self.store(move |origin| origin.give_way(is_covered)).await?;
+    /// Durably ends this node's part in its cluster. It joins the cluster that is recovered from
+    /// the log of the node `chosen`, when that cluster runs.
+    pub(crate) async fn give_way(&self, chosen: &str) -> Result<(), String> {
+        self.coverage.compare_with_chosen(chosen).await;
+        self.store(Origin::give_way).await?;
         self.leave_raft().await
     }
 
@@ -83,10 +88,12 @@ impl Restored {
         self.leave_raft().await
     }
 
-    /// Durably orders this waiting node to become a new member of `cluster`, and starts over.
-    pub(crate) async fn join(&self, cluster: ClusterId) -> Result<(), String> {
-        let is_recovered = self.cluster_id() != Some(cluster);
-        self.store(move |origin| origin.order_to_join(is_recovered)).await?;
+    /// Durably orders this waiting node to become a new member of `cluster`, beside these
+    /// `members`, and starts over.
+    pub(crate) async fn join(&self, cluster: ClusterId, members: &[Met<'_>]) -> Result<(), String> {
+        // The log of a fenced node does not describe its state.
+        let is_covered = !self.lifecycle.is_fenced() && self.coverage.is_complete(members).await;
+        self.store(move |origin| origin.order_to_join(is_covered)).await?;
         self.lifecycle.start_over(format!("the cluster {cluster} works without this node"));
         Ok(())
     }

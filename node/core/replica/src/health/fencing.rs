@@ -46,7 +46,9 @@ impl Fencing {
     /// comparison.
     pub(super) async fn check_digests(&self, odd: &mut Vec<NodeId>) {
         let lifecycle = &self.lifecycle;
-        if lifecycle.is_fenced() {
+        // A restored node serves nothing anyway. If it differs, it may have writes that the others
+        // have lost, and a fence would keep an operator from recovering those.
+        if lifecycle.is_fenced() || self.cluster.is_muted() {
             return;
         }
         let (voters, own) = (self.cluster.voters(), self.cluster.own_id());

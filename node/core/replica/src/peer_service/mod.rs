@@ -325,8 +325,8 @@ impl Peer for PeerService {
         Ok(Response::new(pb::AdoptResponse { id: id.0 }))
     }
 
-    async fn show_log(&self, _: Request<pb::ShowLogRequest>) -> Answer<pb::ShowLogResponse> {
-        Ok(Response::new(self.admin.recovery().show_log().await))
+    async fn show_log(&self, request: Request<pb::ShowLogRequest>) -> Answer<pb::ShowLogResponse> {
+        Ok(Response::new(self.admin.recovery().show_log(request.into_inner()).await))
     }
 
     async fn recover(

@@ -3,11 +3,12 @@
 mod claims;
 mod drills;
 mod false_alarms;
+mod kept_data;
 mod one_volume;
 mod whole_cluster;
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
@@ -84,6 +85,16 @@ async fn start_with_a_key(setup: Setup<'_>) -> Cluster {
     put(&cluster, "early").await;
     cluster.assert_same_state().await;
     cluster
+}
+
+/// The directory in which a node that has rejoined keeps its old data.
+fn old_data(node: &Node) -> Option<PathBuf> {
+    let mut files = fs::read_dir(&node.data_dir).unwrap().map(Result::unwrap);
+    files.find(|it| it.file_name().to_string_lossy().starts_with("replaced-")).map(|it| it.path())
+}
+
+fn keeps_old_data(node: &Node) -> bool {
+    old_data(node).is_some()
 }
 
 /// The ids of the running nodes.

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::{
-    Snapshot, assert_all_vote, assert_waits, has, ids, put, recover_all, start_with_a_key,
+    Snapshot, assert_all_vote, assert_waits, has, ids, keeps_old_data, put, recover_all,
+    start_with_a_key,
 };
 use crate::harness::{Setup, stays};
 
@@ -49,6 +50,7 @@ async fn a_copy_makes_no_majority_with_a_node_that_is_behind_and_later_joins_as_
     assert!(after[0] == before[0] && after[1] != before[1] && after[2] == before[2]);
     assert_eq!(cluster.status().await.cluster_id, cluster_id);
     assert_ne!(cluster.nodes[1].tells_own_status().await.restore_note, "");
+    assert!(!keeps_old_data(&cluster.nodes[1]), "the leader has its last entry");
 
     let refused = recover_all(&cluster, 1, &["--yes"]).await;
     assert!(refused.code == 5 && refused.err.contains("needs no recovery"), "{refused:?}");

@@ -12,8 +12,8 @@ use prost::Message;
 use serde_json::{Value, json};
 
 use super::{
-    ARCHIVE, Snapshot, assert_all_vote, assert_waits, await_archive, has, put, recover_all,
-    start_with_a_key,
+    ARCHIVE, Snapshot, assert_all_vote, assert_waits, await_archive, has, keeps_old_data, put,
+    recover_all, start_with_a_key,
 };
 use crate::harness::volume::Volume;
 use crate::harness::{Act, Ca, Cluster, File, Node, Setup, Target, balsa, stays, until};
@@ -74,11 +74,6 @@ async fn start_shop(mail: &Target) -> Cluster {
         call(&cluster, "Ledger/OpenAccount", account).await;
     }
     cluster
-}
-
-fn keeps_old_data(node: &Node) -> bool {
-    let mut files = fs::read_dir(&node.data_dir).unwrap();
-    files.any(|file| file.unwrap().file_name().to_string_lossy().starts_with("replaced-"))
 }
 
 /// Stops all nodes, and replaces the volumes of the first ones by these snapshots.

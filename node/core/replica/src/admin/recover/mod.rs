@@ -114,13 +114,12 @@ impl Recovery {
 
     async fn ask_member(&self, place: &Member) -> Answer {
         if place.name == self.cluster.own_name() {
-            return Answer::Shown(Box::new(self.show_log().await.into()));
+            return Answer::Shown(Box::new(self.shown().await));
         }
 
         let peers = self.cluster.peers();
-        let addr = &place.peer_addr;
-        let call =
-            peers.call(NodeId(0), addr, SHOW_TIMEOUT, ShowLogRequest {}, PeerClient::show_log);
+        let (addr, request) = (&place.peer_addr, ShowLogRequest::default());
+        let call = peers.call(NodeId(0), addr, SHOW_TIMEOUT, request, PeerClient::show_log);
         match call.await.map(Shown::from) {
             Ok(shown) if shown.log.name == place.name => Answer::Shown(Box::new(shown)),
             Ok(shown) => {
@@ -153,11 +152,7 @@ impl Recovery {
 
     async fn give_order(self: &Arc<Self>, to: &Shown, chosen: &str) -> Result<(), String> {
         let MemberLog { name, id, peer_addr, .. } = &to.log;
-        let order = RecoverOrder {
-            chosen: chosen.to_owned(),
-            condition: to.condition(),
-            is_covered: to.is_whole(),
-        };
+        let order = RecoverOrder { chosen: chosen.to_owned(), condition: to.condition() };
 
         let refused = if name == self.cluster.own_name() {
             self.obey(order).await.err()
@@ -194,10 +189,9 @@ impl Recovery {
         if order.chosen == self.cluster.own_name() {
             self.restored.lead().await?;
         } else {
-            self.restored.give_way(order.is_covered).await?;
+            self.restored.give_way(&order.chosen).await?;
             // Until then, a node on its original volume could still take entries from a leader.
             if self.log_end() != before.end() {
-                self.restored.give_way(false).await?;
                 return Err("its log has changed since it was asked".into());
             }
         }
@@ -205,12 +199,20 @@ impl Recovery {
         Ok(())
     }
 
+    /// What this node has, and whether that includes the entry of `request`.
+    pub(crate) async fn show_log(&self, request: ShowLogRequest) -> ShowLogResponse {
+        let Shown { log, members, chosen_before } = self.shown().await;
+        let has_entry = !request.hash.is_empty()
+            && self.cluster.entry_hash(request.index).await == Some(request.hash);
+        ShowLogResponse { log: Some(log), members, chosen_before, has_entry }
+    }
+
     /// What this node has.
-    pub(crate) async fn show_log(&self) -> ShowLogResponse {
+    async fn shown(&self) -> Shown {
         let mut shown = self.look(&self.chosen_before.lock().await);
         let last_ms = self.time_of_entry(shown.log.index).await;
         shown.log.time_ms = shown.log.time_ms.max(last_ms.unwrap_or(0));
-        shown.into()
+        shown
     }
 
     /// What this node has, as far as that needs no disk.

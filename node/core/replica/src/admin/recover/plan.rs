@@ -36,14 +36,8 @@ pub(super) struct Shown {
 }
 
 impl From<ShowLogResponse> for Shown {
-    fn from(ShowLogResponse { log, members, chosen_before }: ShowLogResponse) -> Self {
+    fn from(ShowLogResponse { log, members, chosen_before, .. }: ShowLogResponse) -> Self {
         Self { log: log.unwrap_or_default(), members, chosen_before }
-    }
-}
-
-impl From<Shown> for ShowLogResponse {
-    fn from(Shown { log, members, chosen_before }: Shown) -> Self {
-        Self { log: Some(log), members, chosen_before }
     }
 }
 
@@ -53,15 +47,10 @@ impl Shown {
         (self.log.term, self.log.index)
     }
 
-    /// Whether [`Self::end`] describes all of its data, so that a newer log covers that data.
-    pub(super) fn is_whole(&self) -> bool {
-        self.log.damaged.is_empty() && self.log.lost.is_empty()
-    }
-
     /// Whether it takes part in elections as usual.
     fn can_vote(&self) -> bool {
         let waits = !(self.log.restored.is_empty() && self.chosen_before.is_empty());
-        self.is_whole() && !self.log.empty && !waits
+        self.log.damaged.is_empty() && self.log.lost.is_empty() && !self.log.empty && !waits
     }
 
     /// A hash of all facts about this node on which a plan depends.
@@ -340,14 +329,14 @@ mod tests {
     }
 
     #[test]
-    fn all_other_nodes_of_the_cluster_give_way_and_those_with_unknown_data_keep_it() {
+    fn all_other_nodes_of_the_cluster_give_way() {
         let damaged = with(copy(0, 0, 0), |it| it.log.damaged = "a bad page".into());
         let short = with(copy(3, 8, 10), |it| it.log.lost = "entries from 11 on".into());
         let plan = plan([damaged, restored(1, 8, 90), original(2, 8, 80), short, empty(4)]);
         let (chosen, others) = plan.participants();
         assert_eq!(chosen.log.peer_addr, "balsa-1:6001");
-        let others: Vec<_> = others.iter().map(|it| (it.log.id, it.is_whole())).collect();
-        assert_eq!(others, [(10, false), (12, true), (13, false)]);
+        let others: Vec<_> = others.iter().map(|it| it.log.id).collect();
+        assert_eq!(others, [10, 12, 13]);
     }
 
     #[test]
