@@ -4,6 +4,7 @@
 //! DIR/TIME-CLUSTER/            a history: one log without a gap. The newest one grows
 //!     INDEX-TIME.backup        the state after that entry
 //!     FIRST-LAST-TIME.log      those entries
+//! DIR/CLUSTER.unshared         another place may have later entries of that cluster
 //! ```
 //!
 //! The names say what a point needs, so there is no index to rewrite. Each file is compared with

@@ -49,8 +49,17 @@ impl Archive {
         Ok(best)
     }
 
-    /// The same, unless it may be of another cluster than the operator has in mind.
+    /// The same, unless it may be of another cluster than the operator has in mind, or may lack the
+    /// end that they expect.
     pub fn history_to_restore(&self, point: Option<Point>) -> Result<&History, Error> {
+        let history = self.history_of_meant_cluster(point)?;
+        match point {
+            Some(_) => Ok(history),
+            None => self.doubt_of_end(history)?.map_or(Ok(history), Err),
+        }
+    }
+
+    pub(crate) fn history_of_meant_cluster(&self, point: Option<Point>) -> Result<&History, Error> {
         let (history, lives) = (self.history_at(point)?, self.lives());
         let id = &history.folder.cluster_id;
         let at = lives.iter().position(|it| it.id() == id).expect("the history has a backup");
@@ -231,6 +240,19 @@ mod tests {
         chosen(memory, Some(Point::Index(8))).unwrap();
         let older_disks = &stored(&[FIRST, (1, 300, [(6, 300), (9, 310)])]);
         refused(older_disks, Some(Point::Index(8)), "several histories have");
+    }
+
+    #[test]
+    fn a_part_of_an_archive_is_restored_only_to_a_point() {
+        let memory = &stored(&[FIRST, RESTORED]);
+        let mark =
+            |id| memory.set(&format!("{}.unshared", ClusterId([id; 16])), Some(Bytes::new()));
+        mark(1);
+        assert_eq!(chosen(memory, None).unwrap(), 310);
+
+        mark(2);
+        refused(memory, None, "restore with `--until 300050`");
+        assert_eq!(chosen(memory, Some(Point::Index(300_050))).unwrap(), 310);
     }
 
     #[test]

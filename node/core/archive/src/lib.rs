@@ -5,6 +5,7 @@
 //! | [`store`], [`seal`] | directories and buckets; compression and encryption |
 //! | `backup`, `log_file`, `head`, `name` | the formats |
 //! | `history`, `choice` | which files a [`Point`] needs, and which history is meant |
+//! | `parts` | the mark of an archive that not all nodes share |
 //! | `archive`, `input`, `prefetch` | reading, which blocks its thread |
 //! | `replay`, [`verify`] | applying and checking what is read |
 //! | [`follow`] | writing and pruning |
@@ -22,6 +23,7 @@ mod lock;
 mod log_file;
 mod name;
 mod observer;
+mod parts;
 mod point;
 mod prefetch;
 mod replay;
@@ -41,6 +43,7 @@ pub use self::lock::Lock;
 pub use self::log_file::LogFile;
 pub use self::name::{Folder, Name};
 pub use self::observer::{Observer, Silent, Work};
+pub use self::parts::{Marker, Sharing};
 pub use self::point::{Point, precise};
 pub use self::replay::Replay;
 pub use self::scratch::Scratch;

@@ -37,6 +37,10 @@ impl Scratch {
             guest_log: Arc::new(GuestLog::new("dry-run")),
             ..Options::new(temp_dir())
         };
-        Ok(Self { machine: StateMachine::open(engine, options)? })
+        let machine = StateMachine::open(engine, options).map_err(|fault| Error::Unusable {
+            place: temp_dir().display().to_string(),
+            why: format!("it takes no copy of the state, so set TMPDIR: {fault}"),
+        })?;
+        Ok(Self { machine })
     }
 }

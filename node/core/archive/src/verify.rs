@@ -16,8 +16,6 @@ use crate::{
 pub struct Report {
     pub problems: Vec<String>,
     pub warnings: Vec<String>,
-    /// Encrypted files whose content was not checked, for lack of a key.
-    pub unchecked: usize,
 }
 
 /// What a single file has.
@@ -29,41 +27,48 @@ pub enum Found {
 
 struct Check<'a> {
     observer: &'a mut dyn Observer,
-    /// Only for a deep check.
-    engine: Option<Engine>,
     report: Report,
-    /// The store has failed, or a deep check lacks the key. Each file would say so again.
+    /// The store has failed, or the key is missing. Each file would say so again.
     is_stuck: bool,
 }
 
-/// With an engine, it also replays all histories, and needs a thread that can run modules.
+/// Reads all files. With an engine, it also replays all histories from their first backups, and
+/// needs a thread that can run modules.
 pub fn archive(archive: &Archive, engine: Option<Engine>, observer: &mut dyn Observer) -> Report {
-    let mut check = Check { observer, engine, report: Report::default(), is_stuck: false };
-    archive.histories.iter().for_each(|history| check.history(archive, history));
-    if check.passes(archive.history_at(None)).is_some() && archive.history_to_restore(None).is_err()
-    {
-        let why = "it has several clusters, so a restore must name the folder of a history";
-        check.report.warnings.push(why.into());
-    }
+    let mut check = Check::new(observer);
+    archive.histories.iter().for_each(|history| check.history(archive, history, engine.clone()));
+    check.passes(archive.history_at(None));
     check.report
 }
 
-/// Checks a backup or a file of the log. With an engine, it also installs a backup.
+/// Does what a restore of the archive's end does, in temporary files. It needs a thread that can
+/// run modules.
+pub fn restore(archive: &Archive, engine: Engine, observer: &mut dyn Observer) -> Report {
+    let mut check = Check::new(observer);
+    let restored = check.restore(archive, engine);
+    check.passes(restored);
+    check.report
+}
+
+/// Installs a backup in temporary files, or checks a file of the log.
 pub fn file(
     opened: Result<Input, Error>,
-    engine: Option<Engine>,
+    engine: Engine,
     observer: &mut dyn Observer,
 ) -> (Option<Found>, Report) {
-    let mut check = Check { observer, engine, report: Report::default(), is_stuck: false };
-    let found = opened.and_then(|input| check.file(input));
+    let mut check = Check::new(observer);
+    let found = opened.and_then(|input| check.file(input, engine));
     (check.passes(found), check.report)
 }
 
-impl Check<'_> {
+impl<'a> Check<'a> {
+    fn new(observer: &'a mut dyn Observer) -> Self {
+        Self { observer, report: Report::default(), is_stuck: false }
+    }
+
     fn passes<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         match result {
             Ok(value) => return Some(value),
-            Err(Error::NoKey(_)) if self.engine.is_none() => self.report.unchecked += 1,
             Err(error) => {
                 self.is_stuck |= matches!(error, Error::NoKey(_))
                     || matches!(&error, Error::Store(it) if matches!(it.kind, Kind::Failed));
@@ -74,22 +79,35 @@ impl Check<'_> {
         None
     }
 
-    fn file(&mut self, mut input: Input) -> Result<Found, Error> {
+    fn file(&mut self, mut input: Input, engine: Engine) -> Result<Found, Error> {
         if LogFile::is_in(&mut input)? {
             let log = LogFile::read(input)?;
             return Ok(Found::Log { after: log.after().index, end: log.end().clone() });
         }
         let backup = Backup::open(input)?;
         let header = backup.header.clone();
-        let contents = match self.engine.clone().map(Scratch::new).transpose()? {
-            Some(mut scratch) => backup.verify_and_install(&mut scratch.machine, self.observer)?,
-            None => backup.verify(self.observer)?,
-        };
+        let mut scratch = Scratch::new(engine)?;
+        let contents = backup.verify_and_install(&mut scratch.machine, self.observer)?;
         self.report.warnings.extend(header.is_stale.then(|| MAY_BE_OLD.to_owned()));
         Ok(Found::Backup { cluster_id: header.cluster_id, contents: contents.into() })
     }
 
-    fn history(&mut self, archive: &Archive, history: &History) {
+    fn restore(&mut self, archive: &Archive, engine: Engine) -> Result<(), Error> {
+        let history = archive.history_of_meant_cluster(None)?;
+        if let Some(doubt) = archive.doubt_of_end(history)? {
+            if !archive.grows(history)? {
+                return Err(doubt);
+            }
+            let why = "not all nodes are known to share this archive. The leader writes here now, \
+                       but a restore needs `--until`; see `balsa status`";
+            self.report.warnings.push(why.into());
+        }
+
+        let mut scratch = Scratch::new(engine)?;
+        Replay::begin(archive, history, None, None, &mut scratch.machine, self.observer).map(drop)
+    }
+
+    fn history(&mut self, archive: &Archive, history: &History, engine: Option<Engine>) {
         let (folder, problems) = (&history.place, self.report.problems.len());
         let ignored = |name| format!("{folder}/{name} is no file of an archive, and is ignored");
         self.report.warnings.extend(history.strangers.iter().map(ignored));
@@ -106,7 +124,7 @@ impl Check<'_> {
         });
         let backups: Vec<_> = backups.collect();
         // Without the key, only its size can show that.
-        if self.report.problems.len() == problems {
+        if self.is_stuck || self.report.problems.len() == problems {
             let cut = history.head.as_ref().and_then(|it| history.cut_short(it.sized_backup()?));
             self.report.problems.extend(cut.map(|why| format!("{folder}: {why}")));
         }
@@ -122,7 +140,7 @@ impl Check<'_> {
             list.push(history.missing(reached.last + 1, last.last).to_string());
         }
         self.report.problems.extend(history.lost_end().map(|lost| lost.to_string()));
-        if let Some(engine) = self.engine.clone()
+        if let Some(engine) = engine
             && !self.is_stuck
             && self.report.problems.len() == problems
         {

@@ -39,15 +39,16 @@ pub(super) struct Args {
     /// A file, which is replaced once the new one is whole; a pipe, - for standard output, or a URL
     #[arg(value_name = "FILE", required_unless_present = "follow", value_parser = place::output())]
     file: Option<Place>,
-    /// After `verify`: the path or URL of a backup or an archive, or -; exit code 1 if it is
-    /// corrupt
+    /// After `verify`: the path or URL of a backup or an archive, or -; exit code 1 unless it
+    /// restores
     #[arg(value_name = "PATH", group = "mode", value_parser = place::input())]
     verified: Option<Place>,
-    /// With `verify`: also replay the archive, and compare its digests and backups
+    /// With `verify`: also replay an archive's older log, and compare its digests and backups
     #[arg(long, requires = "verified", conflicts_with_all = ["stale", "data_dir", "follow"])]
     deep: bool,
-    /// With `verify`: fail if the newest state is older than this, such as 10m
-    #[arg(long, value_name = "DURATION", value_parser = period)]
+    /// With `verify`: fail if the newest state is older than this; `any` for a finished archive
+    /// [default: 10m for an archive, any for a backup]
+    #[arg(long, value_name = "DURATION", value_parser = age)]
     #[arg(requires = "verified", conflicts_with_all = ["stale", "data_dir", "follow"])]
     max_age: Option<Duration>,
     /// Back up without a majority, from the most up-to-date node; its state may be old
@@ -83,6 +84,13 @@ fn recipient(text: &OsStr) -> Result<Recipient, String> {
 fn period(text: &str) -> Result<Duration, String> {
     let period = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if period.as_secs() == 0 { Err("it must be at least 1s".into()) } else { Ok(period) }
+}
+
+fn age(text: &str) -> Result<Duration, String> {
+    match text {
+        "any" => Ok(Duration::MAX),
+        _ => period(text).map_err(|why| format!("{why}; write a duration such as 1h, or `any`")),
+    }
 }
 
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {

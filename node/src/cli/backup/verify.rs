@@ -1,7 +1,8 @@
-//! `balsa backup verify PATH`: checks a backup or an archive, without a cluster.
+//! `balsa backup verify PATH`: checks that a backup or an archive restores, without a cluster.
 
 use std::time::Duration;
 
+use balsa_archive::seal::Keys;
 use balsa_archive::store::Place;
 use balsa_archive::verify::{self, Found, Report};
 use balsa_archive::{Archive, History};
@@ -11,73 +12,101 @@ use serde_json::{Value, json};
 
 use super::Args;
 use crate::common::code::{engine, on_a_deep_stack};
-use crate::common::output::{BAD, WARNING, time};
+use crate::common::output::{BAD, time};
 use crate::common::progress::Reading;
 use crate::common::{Error, Exit, Terminal, file_error, place};
 
-/// An archive that ends longer ago gets a warning. Even an idle cluster extends it twice a minute.
+/// The default age of an archive. Even an idle cluster extends it twice a minute.
 const STALLED: Duration = Duration::from_secs(600);
+
+/// What can be restored, for programs and for people, and what is wrong.
+type Checked = (Vec<(Value, String)>, Report);
 
 pub(super) fn run(place: &Place, args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
     let (place, keys) = (&place::resolve(place, terminal), args.decrypt.keys(terminal)?);
     place.path().map(|path| path.metadata().map_err(file_error("open", path))).transpose()?;
-    let engine = args.deep.then(engine).transpose()?;
-    // Before the files are listed, since their check can take hours.
-    let now_ms = wall_clock_ms();
-    let is_archive = Archive::is_at(place, place::WAIT)?;
-    let ((found, lines), report): ((Vec<_>, Vec<_>), _) = if is_archive {
-        let archive = Archive::open(place, keys, place::WAIT)?;
-        let check = || verify::archive(&archive, engine, &mut Reading::on(terminal));
-        (archive.histories.iter().filter_map(of_history).unzip(), on_a_deep_stack(check))
-    } else {
-        let opened = match place::open(place, &keys) {
-            Err(balsa_archive::Error::Store(error)) => return Err(error.into()),
-            opened => opened,
-        };
-        let (found, report) = verify::file(opened, engine, &mut Reading::on(terminal));
-        (found.into_iter().map(|found| of_file(place, found)).unzip(), report)
+    let (contents, Report { problems, warnings }) = match Archive::is_at(place, place::WAIT)? {
+        true => check_archive(place, keys, args, terminal)?,
+        false => check_file(place, &keys, args, terminal)?,
     };
-    let Report { mut problems, mut warnings, unchecked } = report;
-    let end_ms = found.iter().filter_map(|it| it["time_ms"].as_u64()).max();
-    let older_than = |limit| too_old(end_ms?, now_ms, limit);
-    match args.max_age {
-        Some(_) if end_ms.is_none() && problems.is_empty() => {
-            problems.push("the age of an encrypted file is unknown without --decrypt-with".into());
-        }
-        Some(limit) => problems.extend(older_than(limit)),
-        None if is_archive => warnings.extend(older_than(STALLED).map(|age| {
-            format!("{age}: archiving has stopped, or this is an old copy; --max-age fails on that")
-        })),
-        None => {}
-    }
-    if unchecked > 0 {
-        warnings.push(format!(
-            "encrypted files whose content was not checked: {unchecked}; --decrypt-with checks it"
-        ));
-    }
+
+    let (found, lines): (Vec<_>, Vec<_>) = contents.into_iter().unzip();
     let ok = problems.is_empty();
     if terminal.is_json() {
-        let json = json!({
-            "ok": ok, "contents": found, "problems": problems, "warnings": warnings,
-            "unchecked": unchecked,
-        });
+        let json =
+            json!({ "ok": ok, "contents": found, "problems": problems, "warnings": warnings });
         terminal.line(json.to_string())?;
     } else {
         lines.iter().try_for_each(|line| terminal.line(line))?;
         warnings.iter().try_for_each(|warning| terminal.warn(warning))?;
         problems.iter().try_for_each(|problem| terminal.styled(BAD, problem))?;
-        match ok && unchecked > 0 {
-            true => terminal.styled(WARNING, "OK, as far as it can be checked without the key")?,
-            false => terminal.verdict(ok)?,
-        }
+        terminal.verdict(ok)?;
     }
     Ok(if ok { Exit::Ok } else { Exit::No })
 }
 
-fn too_old(end_ms: u64, now_ms: u64, limit: Duration) -> Option<String> {
-    let is_old = Duration::from_millis(now_ms.saturating_sub(end_ms)) > limit;
-    let limit = humantime::format_duration(limit);
-    is_old.then(|| format!("it ends at {}, more than {limit} ago", time(end_ms)))
+fn check_archive(
+    place: &Place,
+    keys: Keys,
+    args: &Args,
+    terminal: &mut Terminal,
+) -> Result<Checked, Error> {
+    // Before the files are listed, since their check can take hours.
+    let now_ms = wall_clock_ms();
+    let (archive, engine) = (Archive::open(place, keys, place::WAIT)?, engine()?);
+    let mut report = on_a_deep_stack(|| {
+        let (reading, deep) = (&mut Reading::on(terminal), args.deep.then(|| engine.clone()));
+        let mut report = verify::archive(&archive, deep, reading);
+        if report.problems.is_empty() {
+            let Report { problems, warnings } = verify::restore(&archive, engine, reading);
+            report.problems.extend(problems);
+            report.warnings.extend(warnings);
+        }
+        report
+    });
+
+    let end = archive.history_at(None).ok().and_then(History::reach);
+    let limit = args.max_age.unwrap_or(STALLED);
+    let age = end.and_then(|end| wrong_age(end.time_ms, now_ms, limit));
+    report.problems.extend(age.map(|age| {
+        format!("{age}. If this archive is finished, and kept on purpose, pass `--max-age any`")
+    }));
+    Ok((archive.histories.iter().filter_map(of_history).collect(), report))
+}
+
+fn check_file(
+    place: &Place,
+    keys: &Keys,
+    args: &Args,
+    terminal: &mut Terminal,
+) -> Result<Checked, Error> {
+    let now_ms = wall_clock_ms();
+    let opened = match place::open(place, keys) {
+        Err(balsa_archive::Error::Store(error)) => return Err(error.into()),
+        opened => opened,
+    };
+    let (found, mut report) = verify::file(opened, engine()?, &mut Reading::on(terminal));
+    let found = found.map(|found| of_file(place, found));
+
+    let end_ms = found.as_ref().and_then(|(json, _)| json["time_ms"].as_u64());
+    let age = end_ms.zip(args.max_age).and_then(|(end_ms, limit)| wrong_age(end_ms, now_ms, limit));
+    report.problems.extend(age);
+    Ok((Vec::from_iter(found), report))
+}
+
+/// After a jump of log time, an archive that has stopped would otherwise seem new for as long.
+fn wrong_age(end_ms: u64, now_ms: u64, limit: Duration) -> Option<String> {
+    let (end, most) = (time(end_ms), humantime::format_duration(limit));
+    if Duration::from_millis(now_ms.saturating_sub(end_ms)) > limit {
+        Some(format!("it ends at {end}, more than {most} ago"))
+    } else if Duration::from_millis(end_ms.saturating_sub(wall_clock_ms())) > limit.max(STALLED) {
+        Some(format!(
+            "it ends at {end}, in the future, so its age is unknown; log time or this machine's \
+             clock is wrong (docs/concepts/clocks.md)"
+        ))
+    } else {
+        None
+    }
 }
 
 /// What can be restored, for programs and for people.

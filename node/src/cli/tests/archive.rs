@@ -14,6 +14,9 @@ use serde_json::{Value, json};
 use super::dry_run::entry;
 use super::*;
 
+/// The archives here end in 1970.
+const DEEP: &str = "backup verify --deep @ --max-age any";
+
 /// Writes a history. Entry `i` has the log time `1000 + i`.
 pub(super) struct Recorder {
     pub(super) folder: PathBuf,
@@ -167,7 +170,7 @@ fn a_damaged_foreign_or_missing_file_is_named_with_the_cause() {
     let foreign = Recorder::begin(others.path(), "b").puts("a");
     let forked = Recorder::begin(others.path(), "a").puts("b");
     let read = |path: &PathBuf| fs::read(path).unwrap();
-    let verify = |exit| on(dir, "backup verify --deep @").run().exits(exit).text().to_owned();
+    let verify = |exit| on(dir, DEEP).run().exits(exit).text().to_owned();
     fs::write(files[0].with_file_name("notes.txt"), "").unwrap();
     assert!(verify(Exit::Ok).contains("notes.txt is no file of an archive"));
 
@@ -207,19 +210,33 @@ fn a_damaged_foreign_or_missing_file_is_named_with_the_cause() {
 }
 
 #[test]
-fn a_stalled_archive_gets_a_warning_and_fails_a_maximum_age() {
+fn an_archive_that_has_stopped_passes_only_if_the_operator_expects_that() {
     let dir = tempfile::tempdir().unwrap();
     let [.., backup] = Recorder::begin(dir.path(), "a").puts("a");
     let verify = |path: &Path, more: &str, exit| {
         on(path, &format!("backup verify @{more}")).run().exits(exit).text().to_owned()
     };
-    let stalled = "it ends at 1970-01-01T00:00:01Z, more than 10m ago: archiving has stopped";
-    assert!(verify(dir.path(), "", Exit::Ok).contains(stalled));
+    let stalled = "it ends at 1970-01-01T00:00:01Z, more than 10m ago. If this archive is finished";
+    assert!(verify(dir.path(), "", Exit::No).contains(stalled));
     assert!(!verify(&backup, "", Exit::Ok).contains("it ends at"));
     for path in [dir.path(), &backup] {
         assert!(verify(path, " --max-age 1h", Exit::No).contains("more than 1h ago"));
-        assert!(!verify(path, " --max-age 1000y", Exit::Ok).contains("it ends at"));
+        for enough in [" --max-age 1000y", " --max-age any"] {
+            assert!(!verify(path, enough, Exit::Ok).contains("it ends at"));
+        }
     }
+    refused(on(dir.path(), "backup verify @ --max-age old").run(), "such as 1h, or `any`");
+}
+
+#[test]
+fn an_archive_fails_if_a_restore_would_ask_which_cluster_is_meant() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut first = Recorder::begin(dir.path(), "a");
+    first.puts("a");
+    Recorder::begin(dir.path(), "b");
+    let verify = |path: &Path| on(path, "backup verify @ --max-age any").run();
+    assert!(verify(dir.path()).exits(Exit::No).text().contains("it has several clusters"));
+    verify(&first.folder).exits(Exit::Ok);
 }
 
 #[test]
@@ -235,7 +252,7 @@ fn the_files_of_two_writers_may_overlap() {
     }
     for unneeded in [3, 0, 1] {
         fs::remove_file(&files[unneeded]).unwrap();
-        on(dir, "backup verify --deep @").run().exits(Exit::Ok);
+        on(dir, DEEP).run().exits(Exit::Ok);
     }
     assert_eq!(digests(), before);
 }
@@ -258,12 +275,11 @@ fn an_encrypted_archive_needs_its_key_for_all_but_its_names() {
         fs::remove_file(path).unwrap();
     }
     let verify = |more: &str, exit| {
-        on(dir, &format!("backup verify {more}")).run().exits(exit).text().to_owned()
+        on(dir, &format!("backup verify {more} --max-age any")).run().exits(exit).text().to_owned()
     };
-    assert!(verify("@", Exit::Ok).contains("content was not checked: 5"));
-    verify("@ --max-age 1000y", Exit::Ok);
-    assert!(verify(&format!("{} --max-age 1000y", files[3]), Exit::No).contains("is unknown"));
-    assert_eq!(verify("@ --deep", Exit::No).matches("it is encrypted").count(), 1);
+    for keyless in ["@", "@ --deep", &files[3]] {
+        assert_eq!(verify(keyless, Exit::No).matches("it is encrypted").count(), 1);
+    }
     assert!(verify(&format!("@ --deep {right}"), Exit::Ok).ends_with("\nOK\n"));
     assert_eq!(restore(dir, &right).exits(Exit::Ok).json()["index"], 8);
     refused(restore(dir, ""), &format!("{}: it is encrypted; pass", files[3]));
@@ -281,7 +297,6 @@ fn an_encrypted_archive_needs_its_key_for_all_but_its_names() {
                 assert!(said.contains(path) && said.contains("damaged"), "{said}");
             }
         }
-        assert!(verify("@", Exit::No).contains(path));
         fs::write(path, whole).unwrap();
     }
     fs::remove_file(&files[1]).unwrap();
@@ -313,7 +328,9 @@ fn a_later_digest_leads_past_those_of_a_node_that_was_wrong() {
     let (dir, mut recorder) = (dir.path(), Recorder::begin(dir.path(), "a"));
     recorder.is_wrong = true;
     recorder.file([call("Put", "a=3"), call("Put", "a=4")]);
-    on(dir, "backup verify --deep @").run().exits(Exit::No);
+    for line in [DEEP, "backup verify @ --max-age any"] {
+        assert!(on(dir, line).run().exits(Exit::No).text().contains("they agree up to index 2"));
+    }
     refused(on(dir, "audit --archive @").run(), "they agree up to index 2");
     recorder.is_wrong = false;
     recorder.file([call("Put", "a=5")]);

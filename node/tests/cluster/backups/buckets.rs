@@ -76,8 +76,7 @@ mod long {
             ("balsa backup $URL/b", 2, "exists"),
             ("balsa backup $URL", 2, "it is a folder"),
             ("balsa backup verify $URL/c", 2, "/a/c"),
-            ("balsa backup verify $URL/b", 0, "without the key"),
-            ("balsa backup verify --deep $URL/b", 1, "/a/b: it is encrypted"),
+            ("balsa backup verify $URL/b", 1, "/a/b: it is encrypted"),
             ("BALSA_DECRYPT_WITH=key balsa backup verify --deep $URL/b", 0, "rows of cluster"),
             (
                 "balsa backup - --encrypt-to $TO | balsa backup verify - --decrypt-with key",
@@ -86,8 +85,8 @@ mod long {
             ),
             (
                 "balsa backup f --encrypt-to $TO; balsa backup verify file://$PWD/f",
-                0,
-                "without the key",
+                1,
+                "it is encrypted",
             ),
             ("balsa module dry-run $MODULE --backup $URL/b --decrypt-with key", 0, "backup of"),
             ("balsa module dry-run $MODULE --backup f --decrypt-with key", 0, "backup of"),
@@ -119,7 +118,7 @@ mod long {
             site.serve().await;
             site.shell("balsa get a", 0, value).await;
         }
-        site.shell("BALSA_DECRYPT_WITH= balsa backup verify $URL", 0, "without the key").await;
+        site.shell("BALSA_DECRYPT_WITH= balsa backup verify $URL", 1, "it is encrypted").await;
         site.shell("balsa backup verify --deep $URL/", 0, "\nOK\n").await;
         site.shell("balsa audit --archive $URL | grep -c /Put", 0, "2").await;
         site.shell("balsa module dry-run $MODULE --replay $URL", 0, "/Put").await;

@@ -7,3 +7,4 @@ mod interrupted;
 mod places;
 pub(crate) mod restores;
 mod unattended;
+mod verified;

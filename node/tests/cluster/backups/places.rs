@@ -15,7 +15,7 @@ pub(super) fn script(cluster: &Cluster, line: &str) -> tokio::process::Command {
     command
 }
 
-async fn shell(cluster: &Cluster, line: &str) -> Ran {
+pub(super) async fn shell(cluster: &Cluster, line: &str) -> Ran {
     run(script(cluster, line)).await
 }
 

@@ -87,7 +87,12 @@ async fn a_node_that_does_not_share_the_directory_says_so_before_it_leads() {
         assert_eq!(node.metric("balsa_archive_failing{}").await, Some(failing));
     }
 
-    fs::remove_dir(hosts[2].join("archive")).unwrap();
+    let is_marked = async || {
+        let mut files = fs::read_dir(hosts[2].join("archive")).unwrap();
+        files.find(|it| it.as_ref().unwrap().path().extension() == Some("unshared".as_ref()))
+    };
+    until("it has marked its own directory", is_marked).await.unwrap();
+    fs::remove_dir_all(hosts[2].join("archive")).unwrap();
     std::os::unix::fs::symlink(hosts[0].join("archive"), hosts[2].join("archive")).unwrap();
     until("the warning ends", async || warned().await.is_empty().then_some(())).await;
 }

@@ -105,7 +105,7 @@ async fn each_backup_is_restored() {
 async fn each_archive_is_replayed_to_the_same_digests_and_restored() {
     for release in since(FIRST_WITH_ARCHIVES) {
         let frozen = Frozen::unpack(release, 1).await;
-        let verify = ["backup", "verify", "archive", "--deep", "-o", "json"];
+        let verify = ["backup", "verify", "archive", "--deep", "--max-age", "any", "-o", "json"];
         let verified = balsa(frozen.cluster.dir(), &verify).await.json();
         let last_index = verified["contents"][0]["index"].as_u64();
         assert!(last_index >= frozen.facts.backup_index, "{verified}");

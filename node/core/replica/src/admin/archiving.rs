@@ -2,7 +2,7 @@
 //!
 //! A node's turn begins when it leads, and ends when it knows of another leader. So the last leader
 //! of a cluster that stops archives the end of the log. Turns may overlap, which archives allow.
-//! The other nodes look whether they see what it writes to a directory.
+//! The other nodes look whether they see what it writes. If one does not, all mark their archives.
 //!
 //! All of this runs on a thread with a runtime of its own. It reads the log and the state as an
 //! operator would, and only a stop waits for it.
@@ -17,6 +17,7 @@ use std::{io, thread};
 use balsa_archive::follow::{Archiver, Options, Source, SourceError, State, Stream, Witness};
 use balsa_archive::seal::Seal;
 use balsa_archive::store::{self, Place, Store};
+use balsa_archive::{Marker, Sharing};
 use balsa_consensus::cluster::Leader;
 use balsa_protocol::admin::{FollowLogResponse, LogPosition};
 use bytes::Bytes;
@@ -97,6 +98,7 @@ impl Archiving {
                             biased;
                             () = self.take_turns(open) => {}
                             never = self.witness(open) => match never {},
+                            never = self.mark(open) => match never {},
                         }
                     });
                     runtime.shutdown_background();
@@ -141,7 +143,7 @@ impl Archiving {
     async fn witness(&self, open: OpenStore) -> Infallible {
         loop {
             let archive = self.files.get().archive.clone();
-            if let Some(archive) = archive.filter(|it| it.place.path().is_some()) {
+            if let Some(archive) = archive {
                 self.witness_turn(&archive, open).await;
                 *self.unseen.lock() = None;
             }
@@ -149,7 +151,7 @@ impl Archiving {
         }
     }
 
-    /// Lasts while another node says that it writes this archive.
+    /// Lasts while another node says that it archives, perhaps to another place than this one.
     async fn witness_turn(&self, archive: &Archive, open: OpenStore) -> Option<()> {
         let told = || {
             let is_same = self.files.get().archive.as_ref() == Some(archive);
@@ -168,6 +170,32 @@ impl Archiving {
                 _ => {}
             }
             sleep(WITNESS_INTERVAL).await;
+        }
+    }
+
+    async fn mark(&self, open: OpenStore) -> Infallible {
+        loop {
+            self.mark_turn(open).await;
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Lasts while the file has the same archive, and something is known of how it is shared.
+    async fn mark_turn(&self, open: OpenStore) -> Option<()> {
+        let archive = self.files.get().archive.clone()?;
+        let sharing = || {
+            let is_same = self.files.get().archive.as_ref() == Some(&archive);
+            Some(self.admin.report.sharing()).filter(|it| is_same && *it != Sharing::Unknown)
+        };
+        sharing()?;
+
+        let cluster_id = self.admin.cluster.peers().cluster()?.to_string();
+        let store = open(&archive.place, &mut self.options(&archive)).ok()?;
+        let mut marker = Marker::new(store, &cluster_id);
+        loop {
+            // The status already tells of a store that fails.
+            let is_done = marker.update(sharing()?, Instant::now()).await.is_ok();
+            sleep(if is_done { INTERVAL } else { RETRY_DELAY }).await;
         }
     }
 

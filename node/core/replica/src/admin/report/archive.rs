@@ -2,7 +2,7 @@
 //! they still report it when that one is gone.
 
 use balsa_archive::follow::{Gap, State};
-use balsa_archive::precise;
+use balsa_archive::{Sharing, precise};
 use balsa_protocol::admin::{ArchiveStatus, NodeStatus};
 
 use crate::admin::Report;
@@ -39,13 +39,31 @@ impl Report {
         });
     }
 
-    /// The index that another node has written to this archive, if it does so now without errors.
+    /// The index that another node has archived, if it does so now without errors, and if that may
+    /// not be in this archive.
     pub(crate) fn archived_by_another(&self, archive: &Archive) -> Option<u64> {
         let views: Vec<_> = self.peers.fresh(&self.cluster.others()).collect();
         let told = best(views.iter().map(|(_, view)| &view.status))?;
         let works = !told.archived_by.is_empty() && told.error.is_empty();
-        let is_same = told.url == archive.place.to_string();
-        Some(told.restorable_index).filter(|index| works && is_same && *index > 0)
+        let may_differ = archive.place.path().is_some() || told.url != archive.place.to_string();
+        Some(told.restorable_index).filter(|index| works && may_differ && *index > 0)
+    }
+
+    /// Whether all nodes see what the leader archives.
+    pub(crate) fn sharing(&self) -> Sharing {
+        let others = self.cluster.others();
+        let views: Vec<_> = self.peers.fresh(&others).collect();
+        let told: Vec<_> = views.iter().filter_map(|(_, it)| it.status.archive.as_ref()).collect();
+        let own = self.archive.lock().clone().unwrap_or_default();
+
+        if misses_files(&own) || told.iter().copied().any(misses_files) {
+            Sharing::Split
+        } else if !own.archived_by.is_empty() && own.error.is_empty() && told.len() == others.len()
+        {
+            Sharing::Whole
+        } else {
+            Sharing::Unknown
+        }
     }
 
     /// Takes the state of this node's archiver. Until that knows what can be restored, the word of
@@ -78,6 +96,11 @@ pub(super) fn best<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<&'
     best.map(|(archive, _)| archive)
 }
 
+/// Whether the node with this status does not find what another one archives.
+fn misses_files(status: &ArchiveStatus) -> bool {
+    status.archived_by.is_empty() && !status.error.is_empty()
+}
+
 pub(super) fn warnings(nodes: &[NodeStatus], now_ms: u64) -> Vec<String> {
     let Some(archive) = best(nodes.iter()) else { return Vec::new() };
     let ArchiveStatus { archived_by, restorable_ms, gap_ms, gap, error, .. } = archive;
@@ -97,9 +120,7 @@ pub(super) fn warnings(nodes: &[NodeStatus], now_ms: u64) -> Vec<String> {
     for NodeStatus { name, archive: own, .. } in nodes.iter().filter(|node| node.reachable) {
         warnings.push(match own {
             None => format!("{name} has no [archive], so nothing is archived while it leads"),
-            Some(own) if own.archived_by.is_empty() && !own.error.is_empty() => {
-                unshared(name, &own.error)
-            }
+            Some(own) if misses_files(own) => unshared(name, &own.error),
             Some(own) if (&own.url, own.encrypted) == (&archive.url, archive.encrypted) => continue,
             Some(_) => format!("{name} has another [archive], which it uses while it leads"),
         });
