@@ -7,6 +7,7 @@
 use balsa_archive::store::Place;
 use balsa_archive::{Archive, Point};
 use balsa_consensus::offline::restore::{Draft, Restored};
+use balsa_engine::clock::wall_clock_ms;
 use balsa_server::config::Config;
 use balsa_server::files::{CREATE_OR_OPT_OUT, raised_tls_modes};
 use balsa_tls::{FILES, Mode, PEERS_REQUIRED};
@@ -20,6 +21,12 @@ use crate::common::{Error, Exit, Terminal, keep_private, local, node, place};
 const CLOSED: &str = "\
 The old cluster was closed, and so is this one. To call its modules in a drill, add an [[allow]] with
 who = [\"*\"] and call = [\"*\"] to balsa.toml.";
+
+const AHEAD: &str = "\
+warning: its log time is in the future, and the new cluster keeps that time. If this machine's clock
+is right, restore a state from before the jump (docs/concepts/clocks.md#undo-a-jump-ahead).";
+/// As in the alert.
+const AHEAD_MS: u64 = 60_000;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -99,6 +106,10 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
     if is_closed && !config.begins_closed() {
         terminal.flush()?;
         terminal.note(CLOSED);
+    }
+    if progress.time_ms > wall_clock_ms() + AHEAD_MS {
+        terminal.flush()?;
+        terminal.note(AHEAD);
     }
     if waits {
         terminal.flush()?;

@@ -2,6 +2,7 @@
 
 mod archives;
 mod buckets;
+mod clock_jump;
 mod followed_rows;
 mod interrupted;
 mod places;

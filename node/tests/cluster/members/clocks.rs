@@ -20,7 +20,7 @@ pub(crate) fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap()
 }
 
-fn put(key: &str, idempotency_key: String) -> Call {
+pub(crate) fn put(key: &str, idempotency_key: String) -> Call {
     let put = PutRequest { key: key.to_owned().into(), value: "v".into(), ..PutRequest::default() };
     let mut call = Call::command("/kvstore.v1.KvStore/Put", put.encode_to_vec());
     call.kind = Kind::Command { key: idempotency_key };
