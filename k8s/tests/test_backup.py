@@ -9,9 +9,8 @@ from conftest import ROOT, pod_of, rendered
 SCRIPT = ROOT / "k8s/overlays/nightly-backup/backup.sh"
 
 
-def test_the_newest_backups_are_kept_and_a_failed_one_deletes_nothing(tmp_path):
-    backups = tmp_path / "backups of balsa"
-    (backups / "lost+found").mkdir(parents=True)
+def backing_up(tmp_path, backups):
+    """A function that runs the script on a day, with these commands as `balsa`."""
     (tmp_path / "date").write_text("#!/bin/sh\necho $NOW\n")
     (tmp_path / "date").chmod(0o755)
 
@@ -21,9 +20,27 @@ def test_the_newest_backups_are_kept_and_a_failed_one_deletes_nothing(tmp_path):
         env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "NOW": f"2026010{day}T021700Z"}
         return subprocess.run(["sh", SCRIPT, backups, "3"], env=env).returncode
 
+    return run
+
+
+def cluster(digit):
+    """A `balsa` that writes how a backup of this cluster begins."""
+    header = "balsa backup 1\\n\\060\\0\\0\\0\\n "
+    return f'[ "$1" = backup ] && printf "{header}%s" {digit * 32} >"$2"'
+
+
+def named(*days):
+    return [f"balsa-2026010{day}T021700Z.backup" for day in days]
+
+
+def test_the_newest_backups_are_kept_and_a_failed_one_deletes_nothing(tmp_path):
+    backups = tmp_path / "backups of balsa"
+    (backups / "lost+found").mkdir(parents=True)
+    run = backing_up(tmp_path, backups)
+
     for day in range(1, 6):
-        assert run(day, '[ "$1" = backup ] && echo "$2" >"$2"') == 0
-    names = [f"balsa-2026010{day}T021700Z.backup" for day in (3, 4, 5)]
+        assert run(day, cluster("a")) == 0
+    names = named(3, 4, 5)
     assert sorted(os.listdir(backups)) == [*names, "latest", "lost+found"]
     assert os.readlink(backups / "latest") == names[-1]
 
@@ -31,6 +48,17 @@ def test_the_newest_backups_are_kept_and_a_failed_one_deletes_nothing(tmp_path):
     assert [name for name in sorted(os.listdir(backups)) if name.endswith(".backup")] == names
     assert run(6, "exit 3") == 3
     assert sorted(os.listdir(backups)) == [*names, "latest", "lost+found"]
+
+
+def test_backups_of_one_cluster_displace_no_other_file(tmp_path):
+    backups = tmp_path / "backups"
+    backups.mkdir()
+    run = backing_up(tmp_path, backups)
+
+    assert run(1, 'echo unknown >"$2"') == 1
+    for day, digit in enumerate("aabbbbb", 2):
+        assert run(day, cluster(digit)) == 0
+    assert sorted(os.listdir(backups)) == [*named(1, 2, 3, 6, 7, 8), "latest"]
 
 
 def documented_overlay():

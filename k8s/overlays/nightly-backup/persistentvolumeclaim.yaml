@@ -1,4 +1,5 @@
-# For seven backups, each as large as the state, and one that is being written.
+# For seven backups, each as large as the state, and one that is being written. After a restore, the
+# seven of the old cluster stay too, until you delete them.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
