@@ -9,7 +9,7 @@ resources:
   - ../../restore
   - job.yaml
 
-# On empty volumes, servers would create an empty cluster.
+# The Job needs the volume of balsa-0 for itself.
 replicas:
   - {name: balsa, count: 0}
   - {name: balsa-client, count: 0}

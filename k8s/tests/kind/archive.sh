@@ -149,9 +149,16 @@ restore_with_helm() {
     check_loss orderly "$(awk 'END { print $3 }' "$scratch/orderly")"
 }
 
+waits_beside_the_archive() {
+    kubectl logs balsa-0 >"$scratch/why" && grep -q 'balsa begin-anew' "$scratch/why"
+}
 restore_after_an_empty_cluster() {
     page docs/operating/kubernetes-archives.md 'If servers or volumes are left'
-    page docs/operating/kubernetes-archives.md 'Archive with Helm'
+    # The manual's command would wait for ready servers.
+    limited helm upgrade balsa "$CHECKOUT/k8s/helm/balsa" --values "$CHECKOUT/values.yaml" \
+        >/dev/null
+    eventually "the empty servers wait" waits_beside_the_archive
+    page docs/operating/kubernetes-archives.md 'Begin anew'
     site_is_ready
     client balsa list point >"$scratch/stored"
     [ ! -s "$scratch/stored" ] || fail "empty volumes have caused a restore"

@@ -9,6 +9,7 @@
 
 mod audit;
 mod backup;
+mod begin_anew;
 mod bench;
 mod call;
 mod cert;
@@ -157,6 +158,8 @@ enum Command {
     Restore(restore::Args),
     /// Begin a new cluster from one node, if a majority is lost or volumes were restored
     Recover(recover::Args),
+    /// Let empty nodes begin a cluster although their archive has another, or cannot be read
+    BeginAnew(node::Args),
     /// Skip a log entry that crashes every node
     SkipEntry(skip::Args),
     /// Print a shell's completion script; for bash: source <(balsa completions bash)
@@ -245,6 +248,7 @@ async fn dispatch(command: Command, session: &mut Session<'_>) -> Result<Exit, E
         Command::Import(args) => import::run(args, session).await,
         Command::Restore(args) => restore::run(&args, session.terminal).await,
         Command::Recover(args) => recover::run(&args, session).await,
+        Command::BeginAnew(args) => begin_anew::run(&args, session.terminal),
         Command::SkipEntry(args) => {
             let terminal = &mut *session.terminal;
             on_a_deep_stack(|| skip::run(&args, terminal))
@@ -269,7 +273,11 @@ async fn dispatch(command: Command, session: &mut Session<'_>) -> Result<Exit, E
 fn expect_flags_of(command: &Command, session: &mut Session<'_>) {
     let (used, why): (&[&str], _) = match command {
         Command::Recover(args) if args.all => return,
-        Command::Serve(_) | Command::Restore(_) | Command::Recover(_) | Command::SkipEntry(_) => {
+        Command::Serve(_)
+        | Command::Restore(_)
+        | Command::Recover(_)
+        | Command::BeginAnew(_)
+        | Command::SkipEntry(_) => {
             (&[], "a node's settings come from --config, --name, --data-dir and variables")
         }
         Command::Up(_) => (&["dir", "timeout"], "this command runs a cluster of its own"),

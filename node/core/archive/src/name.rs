@@ -7,6 +7,7 @@ use balsa_engine::state_machine::Progress;
 use balsa_protocol::ids::ClusterId;
 
 use crate::point::{parse_time, precise};
+use crate::store::{self, Store};
 
 /// The folder of a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,6 +39,11 @@ impl Folder {
         let (begun, cluster_id) = text.rsplit_once('-')?;
         let folder = Self::new(parse_stamp(begun)?, cluster_id.parse().ok()?);
         (folder.to_string() == text).then_some(folder)
+    }
+
+    /// Those of all clusters in a store, oldest first.
+    pub async fn list(store: &Store) -> Result<Vec<Self>, store::Error> {
+        Ok(store.list("").await?.folders.iter().filter_map(|name| Self::parse(name)).collect())
     }
 
     /// What the store calls one of its files.

@@ -21,6 +21,10 @@ pub(crate) const LOCK: &str = "lock";
 pub const RESTORING: &str = "restore.tmp";
 /// The file with the TLS modes in force, in a data directory.
 pub const TLS_MODES: &str = "tls-modes";
+/// The file with which `balsa begin-anew` lets a node begin an empty cluster over an archive.
+pub const BEGIN_ANEW: &str = "begin-anew";
+/// The file that tells an archive's writer from its copies.
+pub const HOME: &str = "home";
 /// Begins the text of [`MemberState::Removed`] if the leader has removed the node. Other texts are
 /// those of copies.
 pub const REMOVED: &str = "was removed from its cluster";
@@ -152,6 +156,11 @@ pub fn has_cluster(dir: &Path) -> bool {
         Ok(bytes) => Meta::parse(dir, &bytes).map_or(true, |meta| meta.cluster_id.is_some()),
         Err(error) => error.kind() != io::ErrorKind::NotFound,
     }
+}
+
+/// Whether a node has run in `dir`, and has never found a cluster. It has no data.
+pub fn is_blank(dir: &Path) -> bool {
+    dir.join(FILE).exists() && !has_cluster(dir)
 }
 
 /// The ids of the node in `dir`, if it is in a cluster, was not removed, and its file is whole.

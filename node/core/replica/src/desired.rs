@@ -11,8 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use balsa_archive::follow::Options;
 use balsa_archive::seal::Recipient;
-use balsa_archive::store::Place;
+use balsa_archive::store::{self, Place, Store};
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
 use balsa_protocol::command::{ActiveModule, Decided, Limits, Policy, Rule};
 use balsa_protocol::ids::ModuleHash;
@@ -98,6 +99,9 @@ pub struct Rate {
     /// At least 1.
     pub commands_per_second: u32,
 }
+
+/// Opens the store of an archive. The simulator has its own store, and shortens the periods.
+pub type OpenStore = fn(&Place, &mut Options) -> Result<Store, store::Error>;
 
 /// `[archive]`
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,6 +4,10 @@
 //! before it asks to join ([`MemberState::Joining`]), so that a crash in between changes nothing.
 //! It learns from its own log that it was admitted.
 
+mod fresh_start;
+
+pub(crate) use self::fresh_start::FreshStart;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,16 +40,18 @@ pub(crate) struct Join {
     fatal: Fatal,
     data_dir: PathBuf,
     peers: Arc<PeerStatus>,
+    fresh_start: FreshStart,
 }
 
 impl Join {
-    pub(crate) fn new(base: &Base, health: &Health) -> Arc<Self> {
+    pub(crate) fn new(base: &Base, health: &Health, fresh_start: FreshStart) -> Arc<Self> {
         Arc::new(Self {
             cluster: base.cluster.clone(),
             lifecycle: base.lifecycle.clone(),
             fatal: base.fatal.clone(),
             data_dir: base.volume.config().data_dir.clone(),
             peers: health.peers.clone(),
+            fresh_start,
         })
     }
 
@@ -103,6 +109,7 @@ impl Join {
                     lifecycle.set_bootstrapped();
                 }
                 lifecycle.set_joining(None);
+                self.fresh_start.end();
                 return self.note_member_state(MemberState::Member);
             }
             if lifecycle.is_retired() || lifecycle.is_fenced() || cluster.is_muted() {
@@ -141,6 +148,8 @@ impl Join {
         // A node joins an existing cluster rather than bootstrap another one.
         let found = identity.find_cluster(peers).await;
         self.lifecycle.set_restored_peers(matches!(found, Err(NotYet::Restored(_))));
+        let may_begin = matches!(found, Err(NotYet::NoCluster(_)));
+        self.expect_no_loss(may_begin).await?;
         let found = match found {
             Err(NotYet::NoCluster(_)) if identity.may_bootstrap() => {
                 cluster.bootstrap().await.map_err(fatal_if_io)?;
@@ -153,6 +162,27 @@ impl Join {
         let joined = self.ask_to_join(found).await;
         self.lifecycle.set_joining(joined.as_ref().err().cloned());
         joined
+    }
+
+    /// Fails if the nodes are about to begin an empty cluster, and the archive speaks against that.
+    /// Only the first node decides. The others ask too, so that each node can say why it waits.
+    async fn expect_no_loss(&self, may_begin: bool) -> Result<(), String> {
+        let (identity, peers) = (self.cluster.identity(), self.cluster.peers());
+        if identity.meta.lock().member_state != MemberState::New {
+            return Ok(());
+        }
+
+        let (mut checked, mut summary) = (Ok(()), None);
+        if may_begin && let Some(archive) = self.fresh_start.archive_to_check() {
+            // While a node is down, the cluster may still exist, and need no restore.
+            checked = identity.new_members(peers).await.map(drop).map_err(|why| why.to_string());
+            if checked.is_ok() {
+                checked = self.fresh_start.check(&archive).await;
+                summary = checked.is_err().then(|| FreshStart::SUMMARY.to_owned());
+            }
+        }
+        self.lifecycle.set_joining(summary);
+        checked
     }
 
     async fn ask_to_join(&self, found: Found) -> Result<(), String> {

@@ -38,7 +38,7 @@ mod tests;
 mod write;
 
 pub use self::leader::queues as effect_queues;
-pub use crate::admin::OpenStore;
+pub use crate::desired::OpenStore;
 pub use crate::health::{CLOSED_APPLY_VERSION, MembersTls, Turn};
 pub use crate::peer_service::PeerService;
 
@@ -60,7 +60,7 @@ use crate::base::{Base, Opened};
 use crate::checks::Checks;
 use crate::desired::FileState;
 use crate::health::Health;
-use crate::join::Join;
+use crate::join::{FreshStart, Join};
 use crate::leader::Seat;
 use crate::maintenance::Maintenance;
 use crate::peer_service::Services;
@@ -134,11 +134,12 @@ impl Replica {
         Ok(Self(Arc::new(parts)))
     }
 
-    /// Starts everything that runs until the node stops.
-    pub fn start_background(&self) {
+    /// Starts everything that runs until the node stops. With `flags`, a command finds the node's
+    /// configuration.
+    pub fn start_background(&self, open: OpenStore, flags: String) {
         let Parts { base, health, writes, reads, seat, .. } = &*self.0;
         base.quorum.start(&base.fatal);
-        Join::new(base, health).start(&base.fatal);
+        Join::new(base, health, FreshStart::new(base, open, flags)).start(&base.fatal);
         Rejoin::new(base, health).start(&base.fatal);
         health.start(base);
         Maintenance::new(base).start(&base.fatal);

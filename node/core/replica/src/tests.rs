@@ -109,7 +109,7 @@ pub(crate) async fn two_nodes() -> ((Replica, TempDir), (Replica, TempDir)) {
 /// A node that leads a cluster of its own.
 pub(crate) async fn leader() -> (Replica, TempDir) {
     let (node, dir) = open(&Fatal::default()).await;
-    node.start_background();
+    node.start_background(|place, _| balsa_archive::store::Store::open(place), String::new());
     let (cluster, lifecycle) = (&node.0.base.cluster, &node.0.base.lifecycle);
     let is_settled = || cluster.is_leader() && cluster.settled_membership().is_some();
     until(|| is_settled() && lifecycle.accepting().is_ok()).await;

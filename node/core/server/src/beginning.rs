@@ -4,6 +4,7 @@
 //! An empty node cannot tell whether it will begin a cluster or join one. So it behaves like a node
 //! of a closed cluster, unless a member of an open cluster answers.
 
+use std::path::{PathBuf, absolute};
 use std::time::Duration;
 
 use balsa_consensus::config::HOLD;
@@ -78,6 +79,17 @@ pub(crate) async fn finish(
         }
         last = attempt(config).await?;
     }
+}
+
+/// The flags, besides `--name`, with which a command finds the node that begins a cluster.
+pub(crate) fn flags(config: &Config) -> String {
+    let source = &config.settings.source;
+    let data_dir = source.data_dir.as_ref().filter(|_| config.node.ordinal == 0);
+    let flag = |(name, path): (&str, Option<&PathBuf>)| {
+        Some(format!("{name} {}", absolute(path?).ok()?.display()))
+    };
+    let flags = [("--config", source.path.as_ref()), ("--data-dir", data_dir)];
+    flags.into_iter().filter_map(flag).collect::<Vec<_>>().join(" ")
 }
 
 /// Such an objection does not concern a node that joins: the cluster has its modules and its rules.

@@ -179,7 +179,7 @@ pub async fn serve(
         gauges: Box::new(move |metrics: &Metrics| measured.set_gauges(metrics)),
         metrics,
     });
-    node.start_background();
+    node.start_background(config.open_store, beginning::flags(&config));
     node.start_archiving(config.open_store);
 
     let starts_over = async {

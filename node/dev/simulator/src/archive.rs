@@ -135,6 +135,10 @@ impl Auditor {
             }
         });
         auditor.tasks.spawn_local(async {
+            // No cluster begins while its archive cannot be read, and other checks need one.
+            while observer::term() == 0 {
+                sleep(Duration::from_millis(100)).await;
+            }
             loop {
                 let delay = Fault::Delay(Duration::from_millis(rand::random_range(10..5000)));
                 let faults = [Fault::Fail, Fault::LoseAnswer, Fault::Hang, delay];

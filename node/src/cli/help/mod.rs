@@ -19,7 +19,7 @@ const GROUPS: &[Group] = &[
     ),
     ("Security commands", &["close", "cert", "token", "user", "audit"]),
     ("Backup and data commands", &["backup", "restore", "export", "import"]),
-    ("Emergency commands", &["recover", "skip-entry"]),
+    ("Emergency commands", &["recover", "begin-anew", "skip-entry"]),
     ("Shell commands", &["completions", "man-pages"]),
 ];
 const MODULE_GROUPS: &[Group] = &[

@@ -5,6 +5,7 @@ mod buckets;
 mod clock_jump;
 mod followed_rows;
 mod interrupted;
+mod lost_volumes;
 mod places;
 pub(crate) mod restores;
 mod unattended;

@@ -23,6 +23,24 @@ use crate::raft::types::Member;
 const IGNORED: [&str; 2] = ["lock", "lost+found"];
 /// Files of an unfinished restore.
 const UNFINISHED: [&str; 4] = [RESTORING, "log", "state", TLS_MODES];
+/// Files of a node that has only waited for a cluster. The identity is last, since it shows that.
+const OF_A_BLANK_NODE: [&str; 15] = [
+    "log",
+    "state",
+    "tmp",
+    "compiled",
+    "ballast.bin",
+    "balsa.sock",
+    "origin",
+    "members",
+    "addresses",
+    "accepted-guards",
+    "issuer-keys",
+    TLS_MODES,
+    meta::HOME,
+    meta::BEGIN_ANEW,
+    meta::FILE,
+];
 
 /// A restore in progress. If it is dropped, its files are removed.
 #[derive(Debug)]
@@ -47,11 +65,14 @@ pub struct Restored {
 }
 
 impl Draft {
-    /// Begins a restore into `dir`, which must be empty or not exist.
+    /// Begins a restore into `dir`, which must have no data, or not exist.
     pub fn begin(dir: &Path, engine: Engine) -> Result<Self, Error> {
         fs::create_dir_all(dir).map_err(io_error("create", dir))?;
         let lock = meta::lock(dir)?;
         meta::sync_parents(dir)?;
+        if meta::is_blank(dir) {
+            remove_blank_node(dir)?;
+        }
         clear(dir)?;
         let draft = dir.join(RESTORING);
         fs::create_dir(&draft).map_err(io_error("create", &draft))?;
@@ -122,6 +143,19 @@ impl Drop for Draft {
     }
 }
 
+/// Nodes that have lost their volumes have usually started again before anyone can restore.
+fn remove_blank_node(dir: &Path) -> Result<(), Error> {
+    for name in OF_A_BLANK_NODE {
+        for path in [dir.join(format!("{name}.new")), dir.join(name)] {
+            let Ok(found) = fs::symlink_metadata(&path) else { continue };
+            let remove = if found.is_dir() { fs::remove_dir_all } else { fs::remove_file };
+            remove(&path).map_err(io_error("remove", &path))?;
+        }
+        sync_dir(dir)?;
+    }
+    Ok(())
+}
+
 /// Removes the files of an unfinished restore. An error if there are others.
 fn clear(dir: &Path) -> Result<(), Error> {
     let mut names = Vec::new();
@@ -163,6 +197,22 @@ mod tests {
         let left: Vec<_> =
             fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(left, ["lock"]);
+    }
+
+    #[test]
+    fn a_node_gives_way_to_a_restore_only_if_it_has_never_found_a_cluster() {
+        let begins = |cluster: Option<ClusterId>| {
+            let dir = tempfile::tempdir().unwrap();
+            let mut meta = Meta::open(dir.path(), "balsa-0").unwrap();
+            cluster.into_iter().for_each(|id| meta.adopt(id).unwrap());
+            drop(meta);
+            fs::create_dir(dir.path().join("log")).unwrap();
+
+            let is_begun = Draft::begin(dir.path(), balsa_engine::testing::engine()).is_ok();
+            (is_begun, dir.path().join("log").exists())
+        };
+        assert_eq!(begins(None), (true, false));
+        assert_eq!(begins(Some(ClusterId::random())), (false, true));
     }
 
     #[test]

@@ -195,8 +195,8 @@ impl Identity {
         ))
     }
 
-    /// Bootstraps the cluster, if all its first members agree and are new.
-    pub async fn bootstrap(&self, raft: &Raft, peers: &Peers) -> Result<(), NotYet> {
+    /// The other first members, if they all answer, agree with this node, and are new.
+    pub async fn new_members(&self, peers: &Peers) -> Result<Vec<(NodeId, &Member)>, NotYet> {
         let own = self.meta.lock().cluster_id;
         let mut others = Vec::new();
         for member in self.others() {
@@ -209,6 +209,13 @@ impl Identity {
                 Err(why) => return waiting(format!("{name} at {addr} does not answer yet: {why}")),
             }
         }
+        Ok(others)
+    }
+
+    /// Bootstraps the cluster, if all its first members agree and are new.
+    pub async fn bootstrap(&self, raft: &Raft, peers: &Peers) -> Result<(), NotYet> {
+        let others = self.new_members(peers).await?;
+        let own = self.meta.lock().cluster_id;
         let cluster = own.unwrap_or_else(ClusterId::random);
         self.meta.lock().adopt(cluster)?;
         peers.set_cluster(cluster);

@@ -16,7 +16,6 @@ use std::{io, thread};
 
 use balsa_archive::follow::{Archiver, Options, Source, SourceError, State, Stream, Witness};
 use balsa_archive::seal::Seal;
-use balsa_archive::store::{self, Place, Store};
 use balsa_archive::{Marker, Sharing};
 use balsa_consensus::cluster::Leader;
 use balsa_protocol::admin::{FollowLogResponse, LogPosition};
@@ -30,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use super::Admin;
 use super::follow::Reader;
 use crate::base::{Base, Files};
-use crate::desired::Archive;
+use crate::desired::{Archive, OpenStore};
 use crate::service::Consistency;
 
 /// Between two looks at the leader and the file.
@@ -43,9 +42,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 const FINISH_TIMEOUT: Duration = Duration::from_secs(4);
 /// Each call to a mounted directory that hangs keeps a thread.
 const THREADS_MAX: usize = 16;
-
-/// Opens the store of an archive. The simulator has its own store, and shortens the periods.
-pub type OpenStore = fn(&Place, &mut Options) -> Result<Store, store::Error>;
 
 pub(crate) struct Archiving {
     admin: Arc<Admin>,

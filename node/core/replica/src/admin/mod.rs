@@ -11,7 +11,6 @@ mod report;
 mod trial;
 
 pub(crate) use self::archiving::Archiving;
-pub use self::archiving::OpenStore;
 use self::recover::Recovery;
 pub(crate) use self::report::Report;
 use crate::service::Audience;

@@ -9,6 +9,7 @@ use balsa_protocol::admin::NodeStatus;
 use balsa_protocol::ids::NodeId;
 
 use crate::admin::Report;
+use crate::service::Audience;
 
 /// How long the status says that a cluster is new.
 const NEW_FOR: Duration = Duration::from_secs(24 * 3600);
@@ -27,9 +28,9 @@ struct Voters<'a> {
 
 impl Report {
     /// Warnings about lost nodes, each with its remedy.
-    pub(super) fn losses(&self, nodes: &[NodeStatus]) -> Vec<String> {
+    pub(super) fn losses(&self, nodes: &[NodeStatus], audience: Audience) -> Vec<String> {
         if self.cluster.voters().is_empty() {
-            return self.no_member().into_iter().collect();
+            return self.no_member(audience).into_iter().collect();
         }
         // The operator has to choose a cluster first, as that warning says.
         if self.other_clusters.warning().is_some() {
@@ -55,8 +56,10 @@ impl Report {
         })
     }
 
-    fn no_member(&self) -> Option<String> {
+    fn no_member(&self, audience: Audience) -> Option<String> {
         let (name, why) = (self.cluster.own_name(), self.lifecycle.outside()?);
+        // The whole reason may say where the archive is.
+        let why = self.lifecycle.joining().filter(|_| audience == Audience::Anyone).unwrap_or(why);
         let advice = if self.lifecycle.joining().is_some() || self.lifecycle.has_restored_peers() {
             ""
         } else {

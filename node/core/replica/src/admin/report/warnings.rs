@@ -52,7 +52,7 @@ impl Report {
             warnings.extend(self.odd_files(nodes));
         }
         warnings.extend(self.shrunk.warning(self.agreement.desired_replicas()));
-        warnings.extend(self.losses(nodes));
+        warnings.extend(self.losses(nodes, audience));
         warnings.extend(super::archive::warnings(nodes, wall_clock_ms()));
         warnings.extend(self.rules.rules_warning());
         warnings.extend(self.rules.waiting_callers());
