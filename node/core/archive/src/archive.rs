@@ -13,6 +13,7 @@
 use std::fs;
 
 use crate::error::file_error;
+use crate::fork::without_drills;
 use crate::head::Head;
 use crate::seal::Keys;
 use crate::store::{Kind, OnOutage, Place, Store, block_on};
@@ -107,7 +108,8 @@ impl Archive {
 
 fn histories(store: &Store) -> Result<Vec<History>, Error> {
     let names = store.blocking().list("")?.folders;
-    names.iter().filter_map(|it| Folder::parse(it)).map(|it| history(store, it)).collect()
+    let folders = names.iter().filter_map(|it| Folder::parse(it));
+    folders.map(|it| history(store, it)).collect::<Result<_, _>>().map(without_drills)
 }
 
 fn history(store: &Store, folder: Folder) -> Result<History, Error> {

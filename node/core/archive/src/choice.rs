@@ -39,7 +39,7 @@ impl Archive {
         let best = *best.ok_or_else(|| self.refuse(&format!("{point} is not in it")))?;
         // Two writers can archive one log. But with older disks, a cluster uses its indexes again.
         let is_same_log = |it: &&History| {
-            it.folder.cluster_id == best.folder.cluster_id
+            (&it.folder.cluster_id, it.fork()) == (&best.folder.cluster_id, best.fork())
                 && it.begins_ms().max(best.begins_ms()) <= Some(it.ends_ms().min(best.ends_ms()))
         };
         if !found.iter().all(is_same_log) {
@@ -64,6 +64,7 @@ impl Archive {
         let id = &history.folder.cluster_id;
         let at = lives.iter().position(|it| it.id() == id).expect("the history has a backup");
         let own = &lives[at];
+        self.expect_no_rival(history, point)?;
         // A point says which cluster is meant, unless that may be a copy of one that still ran.
         let doubt = |(place, other): (usize, &Life<'_>)| {
             let old = other.id();

@@ -15,6 +15,7 @@ use balsa_protocol::admin::LogPosition;
 use bytes::Bytes;
 use prost::Message;
 
+use crate::fork::Fork;
 use crate::store::{self, Kind, Store};
 use crate::{Folder, Name};
 
@@ -50,6 +51,15 @@ pub(crate) struct Head {
     /// Whether the cluster required TLS between its nodes. Releases before 0.5.0 do not say.
     #[prost(bool, optional, tag = "9")]
     pub(crate) requires_peer_tls: Option<bool>,
+    /// The place after the entry `idle_index`. Releases before 0.6.0 write none of the rest.
+    #[prost(message, optional, tag = "10")]
+    pub(crate) last: Option<LogPosition>,
+    /// The [homes](crate::follow::Home) of the cluster's nodes, the latest first.
+    #[prost(fixed64, repeated, tag = "11")]
+    pub(crate) homes: Vec<u64>,
+    /// Which of the clusters with this id has written it.
+    #[prost(message, required, tag = "12")]
+    pub(crate) fork: Fork,
 }
 
 /// A stretch of log time that cannot be restored.
@@ -121,7 +131,7 @@ impl Head {
         Ok(first.into_iter().chain(added).max_by_key(|it| (it.idle_index, it.end.index)))
     }
 
-    async fn read_at(
+    pub(crate) async fn read_at(
         store: &Store,
         folder: &Folder,
         key: &str,

@@ -8,6 +8,7 @@
 //! | `parts` | the mark of an archive that not all nodes share |
 //! | `archive`, `input`, `prefetch` | reading, which blocks its thread |
 //! | `replay`, [`verify`] | applying and checking what is read |
+//! | `fork` | copies of a cluster, which have its id |
 //! | [`follow`] | writing and pruning |
 //! | [`temporary`], `scratch` | files and copies of a state that end with their process |
 
@@ -16,6 +17,7 @@ mod backup;
 mod choice;
 mod error;
 pub mod follow;
+mod fork;
 mod head;
 mod history;
 mod input;

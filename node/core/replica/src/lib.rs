@@ -45,6 +45,7 @@ pub use crate::peer_service::PeerService;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use balsa_archive::follow::Home;
 use balsa_consensus::config::Config;
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::raft::peers::Peers;
@@ -149,8 +150,8 @@ impl Replica {
     }
 
     /// Archives whenever this node leads and its file has `[archive]`, until it closes.
-    pub fn start_archiving(&self, open: OpenStore) {
-        self.0.archiving.start(open);
+    pub fn start_archiving(&self, open: OpenStore, home: Home) {
+        self.0.archiving.start(open, home);
     }
 
     /// What the node measures while it works.

@@ -11,6 +11,7 @@ mod claim;
 pub mod config;
 pub mod console;
 pub mod files;
+mod home;
 pub mod http;
 mod http_client;
 pub mod kubernetes;

@@ -4,7 +4,7 @@
 use std::thread;
 use std::time::Duration;
 
-use balsa_archive::follow::{Options, last_archived};
+use balsa_archive::follow::{Home, Options, last_archived};
 use balsa_archive::seal::Seal;
 use balsa_consensus::config as consensus;
 use balsa_consensus::meta;
@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::config::Config;
+use crate::home;
 
 /// An archive that is down delays a start by this much.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,14 +34,16 @@ pub(crate) async fn examine(
     let origin = blocking(move || Origin::examine(&examined, evidence)).await?;
 
     let archived_index = match origin.cluster_id().filter(|_| origin.waits().is_none()) {
-        Some(cluster) => archived_index(config, cluster).await.unwrap_or(0),
+        Some(cluster) => {
+            archived_index(config, cluster, home::find(config, &origin)).await.unwrap_or(0)
+        }
         None => 0,
     };
     Ok(consensus::Config { data_dir: origin.dir_to_open(), origin, archived_index, ..node })
 }
 
 /// The last index that the archive has of `cluster`, if there is an archive and it answers.
-async fn archived_index(config: &Config, cluster: ClusterId) -> Option<u64> {
+async fn archived_index(config: &Config, cluster: ClusterId, home: Home) -> Option<u64> {
     let (place, open) = (config.archive.as_ref()?.place.clone(), config.open_store);
     let mut options = Options::new(Seal::Plain, config.node.data_dir.clone());
     let (sender, answer) = oneshot::channel();
@@ -49,7 +52,7 @@ async fn archived_index(config: &Config, cluster: ClusterId) -> Option<u64> {
         let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
         let index = runtime.block_on(async {
             let store = open(&place, &mut options).ok()?;
-            timeout(ARCHIVE_TIMEOUT, last_archived(&store, cluster)).await.ok()?.ok()
+            timeout(ARCHIVE_TIMEOUT, last_archived(&store, cluster, home)).await.ok()?.ok()
         });
         runtime.shutdown_background();
         let _ = sender.send(index);

@@ -28,7 +28,7 @@ use crate::kubernetes::StatefulSet;
 use crate::listeners::Bound;
 use crate::socket::Socket;
 use crate::transport::{self, Listener, Port, Service, Threads};
-use crate::{beginning, files, http, origin, stopping};
+use crate::{beginning, files, home, http, origin, stopping};
 
 /// Why a node is not ready before it is open.
 const OPENING: &str = "it is opening its log and its state";
@@ -152,6 +152,7 @@ pub async fn serve(
         made_up: api::MadeUpUsers::of(&config.settings.source),
         outsiders: security.outsiders.clone(),
     };
+    let home = home::settle(&config, &origin).await;
     origin::note(&origin, Origin::note_start).await;
     let (tls, access_of_clients) = (security.clients.clone(), access(&security.clients));
     let (age, spares_streams) = (config.node.connection_age, !config.sets_connection_age());
@@ -180,7 +181,7 @@ pub async fn serve(
         metrics,
     });
     node.start_background(config.open_store, beginning::flags(&config));
-    node.start_archiving(config.open_store);
+    node.start_archiving(config.open_store, home);
 
     let starts_over = async {
         tokio::select! {

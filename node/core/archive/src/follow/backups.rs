@@ -8,6 +8,7 @@ use tokio::time::{sleep, timeout};
 use super::spool::Spool;
 use super::state::{Job, Known};
 use super::{Archiver, Gap, Stopped, whole_ms};
+use crate::fork::Fork;
 use crate::{Error, Folder, History, Name};
 
 /// A backup is early once the log after the last one is so many times its size. That bounds the
@@ -15,12 +16,16 @@ use crate::{Error, Folder, History, Name};
 const LOG_FACTOR: u64 = 4;
 
 impl Archiver {
-    pub(super) async fn keep_backups(&self, folder: &Folder) -> Result<Infallible, Stopped> {
+    pub(super) async fn keep_backups(
+        &self,
+        folder: &Folder,
+        fork: Fork,
+    ) -> Result<Infallible, Stopped> {
         // The last backup of this writer, and the log time when it was whole.
         let mut made = None::<(Name, u64)>;
         loop {
             let before = self.report.known();
-            let histories = self.retry(Job::Check, || self.histories(&folder.cluster_id)).await?;
+            let histories = self.retry(Job::Check, || self.histories(folder, fork)).await?;
             let own = histories.iter().find(|it| it.folder == *folder);
             let base = self.check(own, &before);
             let light = base.filter(|base| !own.is_some_and(|it| self.is_outweighed(it, base)));

@@ -3,11 +3,14 @@
 //! The log is followed while backups are written, also during the first one. So a long backup
 //! neither delays the log nor leads to a gap.
 //!
-//! Writers need no lock. They add only what is committed, under names that say what it is, so a
-//! second one only repeats entries.
+//! Writers of one cluster need no lock. They add only what is committed, under names that say what
+//! it is, so a second one only repeats entries. A copy of the cluster has other entries. It is told
+//! by its `home`, or else at its `turn`, and begins a history of its own (`lineage`).
 
 mod added_heads;
 mod backups;
+mod ends;
+mod home;
 mod lineage;
 mod prune;
 mod resume;
@@ -16,6 +19,7 @@ mod state;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod turn;
 mod witness;
 
 use std::convert::Infallible;
@@ -34,7 +38,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::added_heads::AddedHeads;
-pub use self::lineage::last_archived;
+pub use self::ends::last_archived;
+pub use self::home::{Home, Homes};
 use self::state::{Job, Report};
 pub use self::state::{Restorable, State};
 use self::tail::Tail;
@@ -57,6 +62,11 @@ pub trait Source: Send + Sync {
 
     /// The cluster's id, and a snapshot with all that is acknowledged.
     async fn backup(&self) -> Result<(String, Stream<Bytes>), SourceError>;
+
+    /// What tells the cluster from its copies. Only its own nodes know that.
+    fn homes(&self) -> Homes {
+        Homes::default()
+    }
 }
 
 /// What a [`Source`] sends.
@@ -195,14 +205,14 @@ impl Archiver {
         let mut ended = None;
         loop {
             let tail = slot.insert(self.open(ended).await?);
-            let (folder, index) = (tail.folder.clone(), tail.end().index);
+            let (folder, index, fork) = (tail.folder.clone(), tail.end().index, tail.head.fork);
             let place = self.store.show(&folder.to_string());
             self.report.say(&format!("following the log after index {index} into {place}"));
             // No backup may land in a history that cannot go on.
             let mut gap = tail.follow(|_| true).await?.gap;
             if gap.is_empty() {
                 let mut backups =
-                    pin!(try_join(self.keep_backups(&folder), self.prune_heads(&folder)));
+                    pin!(try_join(self.keep_backups(&folder, fork), self.prune_heads(&folder)));
                 gap = tokio::select! {
                     biased;
                     ended = tail.follow(|_| false) => ended?.gap,

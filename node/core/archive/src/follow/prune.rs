@@ -8,6 +8,7 @@ use futures::future::try_join_all;
 use tokio::time::sleep;
 
 use super::state::Job;
+use super::turn::Turn;
 use super::{Archiver, Stopped, blocking, whole_ms};
 use crate::head::Head;
 use crate::store::Kind;
@@ -22,7 +23,7 @@ const ALL: u64 = u64::MAX;
 pub(super) const HEADS_KEPT: usize = 32;
 
 impl Archiver {
-    /// The histories are those of one cluster.
+    /// The histories are those of one cluster, without those of its copies.
     pub(super) async fn prune(&self, histories: &[History]) -> Result<(), Error> {
         let firsts = first_needed(histories, whole_ms(self.options.keep), wall_clock_ms());
         if firsts.iter().all(|first| *first == 0) {
@@ -60,9 +61,14 @@ impl Archiver {
         let old_logs = &logs[..logs.partition_point(|it| it.last < first)];
         count += self.delete((0..old_logs.len()).map(|at| folder.key_of(&old_logs[at]))).await?;
         if first == ALL && count == backups.len() + logs.len() {
+            let turns = Turn::folder_in(folder);
+            let names = self.store.list(&turns).await?.files.into_iter().map(|file| file.name);
+            let names = names.filter(|name| name.parse::<u64>().is_ok());
+            self.delete(names.map(|name| format!("{turns}/{name}"))).await?;
             self.delete(Head::list(&self.store, folder).await?.into_iter()).await?;
             self.delete([Head::key(folder)].into_iter()).await?;
             // They stay if they have other files.
+            let _ = self.store.delete_folder(&turns).await;
             let _ = self.store.delete_folder(&Head::added_in(folder)).await;
             let _ = self.store.delete_folder(&folder.to_string()).await;
         }

@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 
 use balsa_engine::clock::wall_clock_ms;
 use balsa_protocol::admin::LogPosition;
-use futures::future::try_join_all;
+use tokio::time::sleep;
 
+use super::ends::End;
+use super::lineage::Standing;
 use super::state::{Job, Known, Restorable};
 use super::tail::Tail;
 use super::{Archiver, Gap, SourceError, Stopped, blocking};
+use crate::fork::Fork;
 use crate::head::Head;
 use crate::seal::{Keys, Seal};
 use crate::{Backup, Error, Folder, History, Input, LogFile, Name};
-
-/// Writers that begin at once begin a history each. So the newest need not be the one that went on.
-pub(super) const CANDIDATES: usize = 4;
 
 /// The history of a cluster that reaches furthest.
 enum Found {
@@ -27,13 +27,31 @@ enum Found {
     },
 }
 
+/// What a writer's heads take over from earlier ones, whichever history they go to.
+#[derive(Default)]
+struct Heritage {
+    fork: Fork,
+    homes: Vec<u64>,
+}
+
+impl Heritage {
+    fn of(end: &End) -> Self {
+        let homes = end.head.as_ref().map(|head| head.homes.clone());
+        Self { fork: end.fork(), homes: homes.unwrap_or_default() }
+    }
+
+    fn pass_to(self, head: Head) -> Head {
+        Head { fork: self.fork, homes: self.homes, ..head }
+    }
+}
+
 impl Archiver {
     /// `ended` is where the source could not go on, and why.
     pub(super) async fn open(&self, ended: Option<(Head, String)>) -> Result<Tail<'_>, Stopped> {
         let cluster_id = &self.now().await?.cluster_id;
-        let mut found = self.retry(Job::Log, || self.find(cluster_id)).await?;
+        let (mut found, mut heritage) = self.find(cluster_id).await?;
         if matches!(found, Found::Nothing) && self.await_end_of_original(cluster_id).await? {
-            found = self.retry(Job::Log, || self.find(cluster_id)).await?;
+            (found, heritage) = self.find(cluster_id).await?;
         }
         // Another writer may have archived what this one has missed.
         let goes_on = |head: &Head| {
@@ -42,7 +60,7 @@ impl Archiver {
         };
         let (mut why, mut end_ms) = match found {
             Found::Open(folder, head) if goes_on(&head) => {
-                return Ok(self.tail(folder, *head, false));
+                return Ok(self.tail(folder, heritage.pass_to(*head), false));
             }
             Found::Closed { why, end_ms } => (Some(why), end_ms),
             _ => (None, None),
@@ -63,20 +81,30 @@ impl Archiver {
         // It sorts after all others, even if the clock was set back.
         let begun_ms = others.iter().map(|it| it.begun_ms + 1).fold(wall_clock_ms(), u64::max);
         let folder = Folder::new(begun_ms, start.cluster_id.parse().map_err(nameless)?);
-        let mut tail = self.tail(folder, self.head(start, gap), true);
+        let mut tail = self.tail(folder, heritage.pass_to(self.head(start, gap)), true);
         tail.finish().await?;
         Ok(tail)
     }
 
-    /// The same in one attempt, if there is a history to continue.
+    /// The same without waiting, if there is a history to continue and nothing fails.
     pub(super) async fn resume(&self) -> Option<Tail<'_>> {
-        match self.find(&self.now().await.ok()?.cluster_id).await.ok()? {
-            Found::Open(folder, head) => Some(self.tail(folder, *head, false)),
-            _ => None,
-        }
+        let now = self.now().await.ok()?;
+        let end = loop {
+            let candidates = self.candidates(&now.cluster_id).await.ok()?;
+            let standing = self.closest(candidates).await.ok()?;
+            let Standing { end, turn, .. } = standing.filter(|it| it.why_fork().is_none())?;
+            self.make_room(&end).await.ok()?;
+            if turn.take_next(&self.store, &end.folder, &now).await.ok()? {
+                break end;
+            }
+            sleep(self.options.pause()).await;
+        };
+
+        let Found::Open(folder, head) = self.examine(&end).await.ok()? else { return None };
+        Some(self.tail(folder, Heritage::of(&end).pass_to(*head), false))
     }
 
-    async fn now(&self) -> Result<LogPosition, SourceError> {
+    pub(super) async fn now(&self) -> Result<LogPosition, SourceError> {
         Ok(self.receive(None, None).await?.0.start.unwrap_or_default())
     }
 
@@ -102,33 +130,50 @@ impl Archiver {
         Tail::new(self, folder, head)
     }
 
-    async fn find(&self, cluster_id: &str) -> Result<Found, Error> {
-        // The disk may be full.
+    /// Takes the turn at the cluster's history, unless this writer must begin a fork.
+    async fn find(&self, cluster_id: &str) -> Result<(Found, Heritage), Stopped> {
+        let prepare = || async { Ok(self.store.prepare().await?) };
+        loop {
+            let Some(standing) = self.await_standing(cluster_id).await? else {
+                self.retry(Job::Log, prepare).await?;
+                return Ok((Found::Nothing, Heritage::default()));
+            };
+            let (end, turn) = (&standing.end, &standing.turn);
+            if let Some(why) = standing.why_fork() {
+                self.retry(Job::Log, prepare).await?;
+                let heritage = Heritage { fork: self.fork_from(&standing), homes: Vec::new() };
+                return Ok((Found::Closed { why: why.into(), end_ms: end.time_ms() }, heritage));
+            }
+
+            self.retry(Job::Log, || self.make_room(end)).await?;
+            let place = self.unique_place().await?;
+            if self.retry(Job::Log, || turn.take_next(&self.store, &end.folder, &place)).await? {
+                return Ok((self.retry(Job::Log, || self.examine(end)).await?, Heritage::of(end)));
+            }
+            sleep(self.options.pause()).await;
+        }
+    }
+
+    /// The disk may be full.
+    async fn make_room(&self, end: &End) -> Result<(), Error> {
         if self.options.gives_up || self.store.prepare().await.is_err() {
-            self.prune(&self.histories(cluster_id).await?).await?;
+            self.prune(&self.histories(&end.folder, end.fork()).await?).await?;
             self.store.prepare().await?;
         }
-        let mut folders = self.folders().await?;
-        folders.retain(|folder| folder.cluster_id == cluster_id);
-        let folders = folders.split_off(folders.len().saturating_sub(CANDIDATES));
-        let heads = try_join_all(folders.iter().map(|it| Head::read(&self.store, it))).await?;
-        let mut all: Vec<_> = folders.into_iter().zip(heads).collect();
-        // Earlier releases write no head.
-        let chosen = all.pop_if(|(_, head)| head.is_none()).or_else(|| {
-            all.into_iter().max_by_key(|(_, head)| head.as_ref().map(|head| head.idle_ms))
-        });
-        Ok(match chosen {
-            None => Found::Nothing,
-            Some((_, Some(head))) if head.seal != fingerprint(&self.options.seal) => {
+        Ok(())
+    }
+
+    async fn examine(&self, end: &End) -> Result<Found, Error> {
+        let folder = end.folder.clone();
+        match end.head.clone() {
+            Some(head) if head.seal != fingerprint(&self.options.seal) => {
                 let why = "the recipients or the compression have changed".into();
                 let open_since = head.gap.filter(|gap| gap.is_open).map(|gap| gap.from_ms);
-                Found::Closed { why, end_ms: open_since.or(Some(head.idle_ms)) }
+                Ok(Found::Closed { why, end_ms: open_since.or(Some(head.idle_ms)) })
             }
-            Some((folder, head)) if matches!(self.options.seal, Seal::Plain) => {
-                self.read_end(folder, head).await?
-            }
-            Some((folder, head)) => self.by_head(folder, head).await?,
-        })
+            head if matches!(self.options.seal, Seal::Plain) => self.read_end(folder, head).await,
+            head => self.by_head(folder, head).await,
+        }
     }
 
     async fn by_head(&self, folder: Folder, head: Option<Head>) -> Result<Found, Error> {
@@ -170,7 +215,7 @@ impl Archiver {
 
     /// Of all clusters, oldest first.
     async fn folders(&self) -> Result<Vec<Folder>, Error> {
-        Ok(self.store.list("").await?.folders.iter().filter_map(|it| Folder::parse(it)).collect())
+        Ok(Folder::list(&self.store).await?)
     }
 
     async fn history(&self, folder: Folder) -> Result<History, Error> {
@@ -184,10 +229,19 @@ impl Archiver {
         Ok(blocking(|| history.sorted()).await)
     }
 
-    pub(super) async fn histories(&self, cluster_id: &str) -> Result<Vec<History>, Error> {
+    /// The history in `own`, and the others of its fork. Those of a copy or an original are not
+    /// this writer's to prune.
+    pub(super) async fn histories(&self, own: &Folder, fork: Fork) -> Result<Vec<History>, Error> {
+        let mut folders = self.folders().await?;
+        folders.retain(|folder| folder.cluster_id == own.cluster_id);
+
         let mut histories = Vec::new();
-        for folder in self.folders().await? {
-            if folder.cluster_id == cluster_id {
+        for folder in folders {
+            let its_fork = match folder == *own {
+                true => Some(fork),
+                false => Head::read(&self.store, &folder).await?.map(|head| head.fork),
+            };
+            if its_fork.unwrap_or_default().id == fork.id {
                 histories.push(self.history(folder).await?);
             }
         }

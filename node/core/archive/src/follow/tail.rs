@@ -143,7 +143,9 @@ impl<'a> Tail<'a> {
     async fn write_head(&mut self) -> Result<(), Error> {
         let report = &self.archiver.report;
         let (head, end) = (&mut self.head, self.pending.end());
-        head.idle_index = head.idle_index.max(end.index);
+        if end.index >= head.idle_index {
+            (head.idle_index, head.last) = (end.index, Some(end.clone()));
+        }
         head.idle_ms = head.idle_ms.max(end.time_ms);
         let known = report.known();
         let backup = known.sized_backup.filter(|_| !known.lacks_backup || known.is_cut_short);
@@ -151,6 +153,7 @@ impl<'a> Tail<'a> {
         head.backup_bytes = backup.map_or(0, |(_, bytes)| bytes);
         head.gap = known.gap;
         head.requires_peer_tls = known.requires_peer_tls;
+        self.archiver.source.homes().add_to(head);
         head.serial = head.serial.wrapping_add(1);
         let reach = Restorable { index: head.idle_index, time_ms: head.idle_ms };
         let stored = self.store_head().await;

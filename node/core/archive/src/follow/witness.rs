@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::resume::CANDIDATES;
 use crate::Folder;
 use crate::head::Head;
 use crate::store::{self, Store};
 
+/// Writers that begin at once begin a history each. So the newest need not be the one that went on.
+const CANDIDATES: usize = 4;
 /// NFS may show a directory as it was a minute ago.
 const PATIENCE: Duration = Duration::from_secs(90);
 

@@ -10,11 +10,13 @@
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{io, thread};
 
-use balsa_archive::follow::{Archiver, Options, Source, SourceError, State, Stream, Witness};
+use balsa_archive::follow::{
+    Archiver, Home, Homes, Options, Source, SourceError, State, Stream, Witness,
+};
 use balsa_archive::seal::Seal;
 use balsa_archive::{Marker, Sharing};
 use balsa_consensus::cluster::Leader;
@@ -46,6 +48,7 @@ const THREADS_MAX: usize = 16;
 pub(crate) struct Archiving {
     admin: Arc<Admin>,
     files: Files,
+    home: OnceLock<Home>,
     /// Not the operators' permit, so that their backups never wait for the archive's.
     backups: Arc<Semaphore>,
     /// Why this node does not see what another one archives.
@@ -60,6 +63,7 @@ impl Archiving {
         Arc::new(Self {
             admin: admin.clone(),
             files: base.files.clone(),
+            home: OnceLock::new(),
             backups: Arc::new(Semaphore::new(1)),
             unseen: parking_lot::Mutex::default(),
             closing: CancellationToken::new(),
@@ -68,7 +72,8 @@ impl Archiving {
     }
 
     /// Starts the thread once the file has an archive.
-    pub(crate) fn start(self: &Arc<Self>, open: OpenStore) {
+    pub(crate) fn start(self: &Arc<Self>, open: OpenStore, home: Home) {
+        self.home.get_or_init(|| home);
         let this = self.clone();
         self.admin.fatal.spawn("archive", async move {
             while this.files.await_archive().await
@@ -119,7 +124,7 @@ impl Archiving {
         loop {
             let archive = self.files.get().archive.clone();
             let unseen = self.unseen.lock().clone();
-            report.learn_of_archive(archive.as_ref(), unseen);
+            report.learn_of_archive(archive.as_ref(), self.home().id, unseen);
             has_turn = cluster.is_leader() || has_turn && !self.is_replaced();
             match archive.filter(|_| has_turn) {
                 Some(archive) => self.take_turn(&archive, open).await,
@@ -199,6 +204,10 @@ impl Archiving {
         matches!(self.admin.cluster.leader(), Leader::Other(..))
     }
 
+    fn home(&self) -> Home {
+        self.home.get().copied().unwrap_or_default()
+    }
+
     async fn end_of_turn(&self, archive: &Archive) {
         while !self.is_replaced()
             && self.files.get().archive.as_ref() == Some(archive)
@@ -271,6 +280,10 @@ impl Source for Archiving {
     async fn backup(&self) -> Result<(String, Stream<Bytes>), SourceError> {
         let chunks = self.admin.backup_with(&self.backups, Consistency::Linearizable).await;
         Ok((self.admin.cluster_id(), chunks.map_err(unavailable)?.map_err(unavailable).boxed()))
+    }
+
+    fn homes(&self) -> Homes {
+        Homes { own: self.home(), others: self.admin.report.other_homes() }
     }
 }
 

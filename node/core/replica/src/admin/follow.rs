@@ -65,10 +65,11 @@ impl Admin {
             digest: shortened(goal.digest()),
         };
         let sent = after.as_ref().unwrap_or(&now).index;
+        let is_same_id = after.as_ref().is_some_and(|after| after.cluster_id == now.cluster_id);
         let mut following = Following { admin: self.clone(), reader, sent, goal };
         let first = match after.map(|after| self.other_history(&after, &now)) {
             None => FollowLogResponse { start: Some(now), is_current: true, ..Default::default() },
-            Some(Some(gap)) => FollowLogResponse { gap, ..Default::default() },
+            Some(Some(gap)) => FollowLogResponse { gap, differs: is_same_id, ..Default::default() },
             Some(None) => following.read().await?,
         };
         let rest = stream::try_unfold(first.gap.is_empty().then_some(following), async |open| {
@@ -136,7 +137,7 @@ impl Following {
             false => String::new(),
         };
         let requires_peer_tls = Some(self.admin.volume.config().tls.mode() == Mode::Required);
-        Ok(FollowLogResponse { start: None, entries, is_current, gap, requires_peer_tls })
+        Ok(FollowLogResponse { entries, is_current, gap, requires_peer_tls, ..Default::default() })
     }
 }
 

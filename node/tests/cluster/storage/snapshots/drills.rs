@@ -107,3 +107,72 @@ async fn copies_that_meet_their_originals_exit_and_one_is_recovered_while_it_is_
     drill.copy.ready().await;
     drill.assert_separate().await;
 }
+
+/// Stops the node, restores the archive in its place, and starts it again.
+async fn restore(cluster: &mut Cluster, archive: &Path) {
+    assert!(cluster.nodes[0].terminate().await.success());
+    cluster.nodes[0].lose_volume();
+    let archive = archive.to_str().unwrap();
+    let restore = ["restore", archive, "--config", "balsa.toml", "--name", "balsa-0"];
+    balsa(cluster.dir(), &restore).await.ends(0);
+    cluster.start_all();
+}
+
+/// A stopped node, and a stopped copy at other addresses with the same archive.
+async fn stopped_pair(archive: &Path, copy_to: fn(&Snapshot, &Node)) -> (Cluster, Cluster) {
+    let security = &format!("[archive]\nurl = {archive:?}\n");
+    let setup = Setup { replicas: 1, security, ..Setup::default() };
+    let mut original = super::start_with_a_key(setup).await;
+    await_archive(&original).await;
+    assert!(original.nodes[0].terminate().await.success());
+
+    let copy = original.beside(setup);
+    copy_to(&Snapshot::take(&mut original.nodes[0]), &copy.nodes[0]);
+    (original, copy)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_copy_of_a_stopped_node_leaves_the_archive_to_its_original() {
+    let archive = tempfile::tempdir().unwrap();
+    let (mut original, mut copy) = stopped_pair(archive.path(), Snapshot::restore_files).await;
+    copy.start_all();
+    put(&copy, "drilled").await;
+    // Otherwise a slow start of the original would let the copy take itself for a move.
+    copy.nodes[0].freeze();
+    original.start_all();
+    put(&original, "late").await;
+    await_archive(&original).await;
+    copy.nodes[0].thaw();
+
+    until("the copy says why it archives nothing", async || {
+        copy.status().await.archive?.error.contains("its original has gone on").then_some(())
+    })
+    .await;
+    assert!(original.nodes[0].terminate().await.success());
+    original.start_all();
+    put(&original, "later").await;
+
+    restore(&mut original, archive.path()).await;
+    assert!(has(&original, "later").await && !has(&original, "drilled").await);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn an_unnoticed_copy_that_has_archived_does_not_stop_its_original() {
+        let archive = tempfile::tempdir().unwrap();
+        let (mut original, mut copy) = stopped_pair(archive.path(), Snapshot::restore_blocks).await;
+        copy.start_all();
+        put(&copy, "drilled").await;
+        await_archive(&copy).await;
+        assert_eq!(copy.nodes[0].tells_own_status().await.restore_note, "");
+        assert!(copy.nodes[0].terminate().await.success());
+
+        original.start_all();
+        put(&original, "late").await;
+        restore(&mut original, archive.path()).await;
+        assert!(has(&original, "late").await && !has(&original, "drilled").await);
+    }
+}

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use prost::Message;
 
 use crate::Scratch;
-use crate::follow::{Restorable, Source, SourceError, Stream, async_trait};
+use crate::follow::{Homes, Restorable, Source, SourceError, Stream, async_trait};
 
 #[derive(Clone)]
 pub(super) struct Cluster(pub(super) Arc<Mutex<Inner>>);
@@ -28,6 +28,7 @@ pub(super) struct Inner {
     pub(super) sent: u64,
     pub(super) backups: usize,
     pub(super) requires_peer_tls: Option<bool>,
+    pub(super) homes: Homes,
     /// Each backup that is being read has a clone.
     pub(super) view: Arc<()>,
 }
@@ -41,8 +42,9 @@ impl Cluster {
         let end = LogPosition { cluster_id, term: 1, ..Default::default() };
         let (entries, trimmed, sent, backups, view) = Default::default();
         let state = Scratch::new(engine()).unwrap();
+        let (requires_peer_tls, homes) = Default::default();
         let inner =
-            Inner { state, end, entries, trimmed, sent, backups, view, requires_peer_tls: None };
+            Inner { state, end, entries, trimmed, sent, backups, view, requires_peer_tls, homes };
         let cluster = Self(Arc::new(Mutex::new(inner)));
         cluster.tick(1_000_000_000);
         cluster
@@ -72,6 +74,11 @@ impl Cluster {
 }
 
 impl Inner {
+    fn differs(&self, place: &LogPosition) -> bool {
+        let own = self.entries.get(place.index as usize - 1);
+        own.is_none_or(|own| place.index >= self.trimmed && own.digest != place.digest)
+    }
+
     fn after(&mut self, index: Option<u64>) -> (FollowLogResponse, u64) {
         let mut response = FollowLogResponse { is_current: true, ..Default::default() };
         response.requires_peer_tls = self.requires_peer_tls;
@@ -91,6 +98,10 @@ impl Source for Cluster {
         &self,
         after: Option<LogPosition>,
     ) -> Result<Stream<FollowLogResponse>, SourceError> {
+        if after.as_ref().is_some_and(|place| self.0.lock().differs(place)) {
+            let gap = FollowLogResponse { gap: "differs".into(), differs: true, ..<_>::default() };
+            return Ok(stream::iter([Ok(gap)]).boxed());
+        }
         let next = |(cluster, index): (Self, _)| async move {
             tokio::time::sleep(Duration::from_millis(1)).await;
             let (response, sent) = cluster.0.lock().after(index);
@@ -107,5 +118,9 @@ impl Source for Cluster {
             Some((Ok(held.0.next_chunk().unwrap()?), held))
         });
         Ok((inner.end.cluster_id.clone(), chunks.boxed()))
+    }
+
+    fn homes(&self) -> Homes {
+        self.0.lock().homes.clone()
     }
 }

@@ -16,8 +16,11 @@ async fn the_end_of_a_cluster_is_its_last_entry_even_if_that_is_a_tick() {
     running.reaches(cluster.command()).await;
     let last = running.reaches(cluster.tick(1)).await;
     running.kill().await;
-    assert_eq!(last_archived(&memory.store(), id("a")).await.unwrap(), Some(last.index));
-    assert_eq!(last_archived(&memory.store(), id("b")).await.unwrap(), None);
+    assert_eq!(
+        last_archived(&memory.store(), id("a"), Home::default()).await.unwrap(),
+        Some(last.index)
+    );
+    assert_eq!(last_archived(&memory.store(), id("b"), Home::default()).await.unwrap(), None);
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 mod backups;
 mod cluster;
+mod forks;
 mod heads;
 mod lineage;
 mod retention;
@@ -86,7 +87,7 @@ fn failing(memory: &Memory, chosen: fn(Operation, &str) -> bool) -> (Store, Arc<
 }
 
 fn lists_history(step: Operation, name: &str) -> bool {
-    step == Operation::List && !name.is_empty() && !name.ends_with(".heads")
+    step == Operation::List && !name.is_empty() && !name.contains("/.")
 }
 
 fn named(memory: &Memory, part: &str) -> Vec<String> {

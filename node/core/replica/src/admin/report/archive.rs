@@ -17,7 +17,12 @@ const GAP_SHOWN_MS: u64 = 86_400_000;
 impl Report {
     /// Takes the archive in this node's file, and what the others say of it, between two turns.
     /// `unseen` is why this node does not find there what they say.
-    pub(crate) fn learn_of_archive(&self, archive: Option<&Archive>, unseen: Option<String>) {
+    pub(crate) fn learn_of_archive(
+        &self,
+        archive: Option<&Archive>,
+        home: u64,
+        unseen: Option<String>,
+    ) {
         let views: Vec<_> = self.peers.fresh(&self.cluster.others()).collect();
         let told = best(views.iter().map(|(_, view)| &view.status));
         let mut known = self.archive.lock();
@@ -33,6 +38,7 @@ impl Report {
                 archived_by: String::new(),
                 gap_ms: gap.gap_ms,
                 gap: gap.gap.clone(),
+                home,
                 error: unseen.unwrap_or_default(),
                 ..if is_newer { told.clone() } else { own.clone() }
             }
@@ -64,6 +70,12 @@ impl Report {
         } else {
             Sharing::Unknown
         }
+    }
+
+    /// The homes of the other members that answer.
+    pub(crate) fn other_homes(&self) -> Vec<u64> {
+        let views = self.peers.fresh(&self.cluster.others());
+        views.filter_map(|(_, view)| Some(view.status.archive.as_ref()?.home)).collect()
     }
 
     /// Takes the state of this node's archiver. Until that knows what can be restored, the word of
