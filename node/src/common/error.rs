@@ -329,6 +329,13 @@ impl Error {
             return json;
         }
         let mut json = match self {
+            Self::Client(balsa_client::Error::Refused(refusal))
+            | Self::Call { error: balsa_client::Error::Refused(refusal), .. }
+                if refusal.has_succeeded =>
+            {
+                let code = code_name(refusal.code);
+                json!({ "code": code, "reason": refusal.reason, "outcome": "succeeded" })
+            }
             Self::Client(balsa_client::Error::Refused(refusal)) => {
                 json!({ "code": code_name(refusal.code), "reason": refusal.reason })
             }

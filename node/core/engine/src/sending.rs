@@ -107,12 +107,13 @@ pub fn is_conclusive(status: u32) -> bool {
 }
 
 /// Whether `status` can mean that the target has the effect's key from another request. That happens
-/// if a lost command runs again with new ids, so for as long as a target has keys from before the
-/// last restore.
+/// if a lost command runs again with new ids, so during the first day after a restore, while
+/// clients retry and targets have the earlier keys.
 pub fn may_reject_a_repeat(view: &View, key_lifetime_ms: u64, status: u32) -> bool {
     const STATUSES: [u32; 5] =
         [400, 409, 422, Code::InvalidArgument as u32, Code::AlreadyExists as u32];
-    STATUSES.contains(&status) && view.restored_ago_ms().is_some_and(|ms| ms < key_lifetime_ms)
+    let doubted_ms = key_lifetime_ms.min(KEY_LIFETIME_MS);
+    STATUSES.contains(&status) && view.restored_ago_ms().is_some_and(|ms| ms < doubted_ms)
 }
 
 /// Why the target could act twice on an effect that may have arrived `age_ms` ago.

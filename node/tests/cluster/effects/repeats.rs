@@ -95,16 +95,15 @@ async fn another_cluster_that_has_forgotten_the_key_does_not_apply_an_effect_aga
     near.balsa(&["effects", "pause"]).await.ends(0);
     let kind = Kind::Command { key: "later".into() };
     let later = Call { path: grpc.path.clone(), request: grpc.body.clone(), kind };
-    let run = async || far.client().call(&later).await.unwrap().message;
-    let first = run().await;
-    until("a later key is forgotten", async || (run().await != first).then_some(())).await;
+    far.client().call(&later).await.unwrap();
+    until("a later response is forgotten", async || far.client().call(&later).await.err()).await;
     is_mended.store(true, Ordering::Relaxed);
     near.balsa(&["effects", "resume"]).await.ends(0);
     for key in &keys {
         let told = outcome(&near, key).await;
         assert!(told.reason.contains("KEY_FORGOTTEN") && !told.is_certain, "{told:?}");
     }
-    assert_eq!(far.status().await.targets[0].waiting, 4);
+    assert_eq!(far.status().await.targets[0].waiting, 3);
     let told = outcome(&near, &send(&near, grpc).await).await;
     assert_eq!((told.response.unwrap().status, told.is_certain), (0, true));
 }

@@ -154,7 +154,9 @@ impl Frozen {
 }
 
 fn targets(bank: &Target) -> String {
-    format!("[[target]]\nname = \"bank\"\nmodules = [\"shop\"]\nurl = {:?}\n", bank.url())
+    // The frozen effects are years old, and must arrive.
+    let for_ever = "key_lifetime_ms = 3153600000000";
+    format!("[[target]]\nname = 'bank'\nmodules = ['shop']\nurl = {:?}\n{for_ever}\n", bank.url())
 }
 
 fn setup(replicas: u16, security: &str) -> Setup<'_> {

@@ -321,6 +321,8 @@ impl StateMachine {
         }
         let has_sequences = self.view.progress.has(Feature::Sequences);
         let verdict = match SequenceKey::parse(&call.key).filter(|_| has_sequences) {
+            // The real state has decided that the call runs. A fork on disk lacks keys and sequences.
+            _ if self.is_fork() => None,
             Some(SequenceKey { id, place: None }) => return self.open_sequence(index, caller, id),
             Some(SequenceKey { id, place: Some(place) }) => {
                 Some(self.check_turn(name, call, id, place)?)
@@ -355,10 +357,11 @@ impl StateMachine {
             return Ok(Reply::refused(Refusal::LacksMetadata, None));
         }
         let limits = self.view.limits_of(active);
+        let progress = &self.view.progress;
         let cause = match &slot {
-            Some(Memory::Key(slot)) if active.module.leads_to_effects() => {
-                slot.cause(&self.view.progress)
-            }
+            _ if !active.module.leads_to_effects() => None,
+            Some(Memory::Key(slot)) => slot.cause(progress),
+            None if self.is_fork() => Attempt::of(name, call, &call.key).cause(progress),
             _ => None,
         };
         let run = Call {
@@ -398,10 +401,7 @@ impl StateMachine {
         call: &pb::Call,
         key: &str,
     ) -> Result<Verdict, HostFault> {
-        let pb::Call { method, request, caller, turn, claims, canonical_hash, .. } = call;
-        let caller = Caller { name: caller, claims, metadata: "" };
-        let after = turn.as_ref().map(|turn| turn.after.as_str());
-        let attempt = Attempt { module, method, key, request, canonical_hash, caller, after };
+        let attempt = Attempt::of(module, call, key);
         let View { progress, limits, .. } = &mut self.view;
         self.sessions.check(&mut self.txn, progress, limits, &attempt)
     }

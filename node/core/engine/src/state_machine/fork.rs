@@ -2,7 +2,8 @@
 //!
 //! A fork applies entries with the code of the real state machine, so it misses none of its rules.
 //! Making one takes no time, and the real state goes on changing meanwhile. A fork leaves no trace:
-//! it has its own rows, nobody sends its effects, and no log or metric sees its calls.
+//! it has its own rows, nobody sends its effects, and no log or metric sees its calls. It runs each
+//! call, and takes from an idempotency key only the keys of the call's effects.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -37,14 +37,14 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Notes a restore, at the first entry after it.
+    /// Notes a restore, from the first entry after it on.
     pub(super) fn note_restore(&mut self) {
         let Some(gap) = self.view.gaps.last() else { return };
-        if self.view.progress.restored.is_none_or(|known| known.index != gap.end) {
-            // The new log begins at the time of the restore, in microseconds. If the restoring
-            // machine's clock was ahead, that time would block all new keys.
-            let time_ms = (gap.end / 1000).min(self.sessions.now_ms());
-            self.view.progress.restored = Some(Restored { index: gap.end, time_ms });
-        }
+        let known = self.view.progress.restored.filter(|known| known.index == gap.end);
+        // The new log begins at the time of the restore, in microseconds.
+        let time_ms = known.map_or(gap.end / 1000, |known| known.time_ms);
+        // If clocks were ahead at the restore, that time would block all new keys.
+        let time_ms = time_ms.min(self.sessions.now_ms());
+        self.view.progress.restored = Some(Restored { index: gap.end, time_ms });
     }
 }

@@ -185,6 +185,10 @@ impl StateMachine {
         })
     }
 
+    pub(super) fn is_fork(&self) -> bool {
+        self.database.0.is_none()
+    }
+
     /// Access to what is published, for other threads.
     pub fn reader(&self) -> Reader {
         Reader { shared: self.shared.clone() }

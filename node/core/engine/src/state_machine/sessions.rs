@@ -78,7 +78,7 @@ use self::uuid7::{minted_ms, uuid_v7};
 use super::budget::Room;
 use super::rows::{corrupt, decode};
 use super::versions::Feature;
-use super::{Progress, View};
+use super::{Progress, SequenceKey, View};
 use crate::command::Refusal;
 use crate::fail_point::FailPoint;
 use crate::marks::Mark;
@@ -485,6 +485,21 @@ impl Sessions {
         } else {
             limits.idempotency_bytes / 2
         }
+    }
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn of(module: &'a str, call: &'a pb::Call, key: &'a str) -> Self {
+        let pb::Call { method, request, caller, turn, claims, canonical_hash, .. } = call;
+        let caller = Caller { name: caller, claims, metadata: "" };
+        let after = turn.as_ref().map(|turn| turn.after.as_str());
+        Self { module, method, key, request, canonical_hash, caller, after }
+    }
+
+    /// The [cause](Slot::cause) that it has if it runs, without a lookup of its key.
+    pub(super) fn cause(&self, progress: &Progress) -> Option<Box<Cause>> {
+        let is_plain = !self.key.is_empty() && SequenceKey::parse(self.key).is_none();
+        is_plain.then(|| Slot::of(self, progress).cause(progress))?
     }
 }
 

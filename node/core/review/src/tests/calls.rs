@@ -222,3 +222,17 @@ fn an_answer_finds_its_effect_although_the_copy_has_other_numbers() {
         assert_eq!(report.counts("answers"), [1, 0, 0]);
     });
 }
+
+#[test]
+fn an_answer_finds_the_effect_of_a_command_with_an_idempotency_key() {
+    with_module("clerk", &clerk::wasm("clerk"), |real| {
+        real.set_targets([courier::target("mail")]);
+        let report = real.trial(&rebuilt(clerk::wasm("clerk")), |real| {
+            real.enter(keyed("clerk.v1.Tape/Plain", "a", "order-17"));
+            let rows = real.rows(EffectState::Waiting);
+            assert_eq!(real.answer(&rows, Some(200)), [1]);
+        });
+        report.assert_harmless(&[]);
+        assert_eq!(report.counts("answers"), [1, 0, 0]);
+    });
+}

@@ -107,8 +107,7 @@ impl Comparer<'_> {
                 if has_run
                     && self.owner(&call.method).is_some_and(|name| self.depends_on(&name)) =>
             {
-                // The real state has decided that it runs. A copy on disk lacks keys and sequences.
-                call.key.clear();
+                // The real state has decided that it runs.
                 call.turn = None;
                 return replay::adapt_metadata(&call.method, &mut call.metadata, registry, &copy);
             }

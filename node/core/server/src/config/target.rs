@@ -84,7 +84,7 @@ pub struct Target {
     timeout_ms: Option<u64>,
     #[serde(default, deserialize_with = "number::<0, 2_592_000_000, _, _>")]
     give_up_after_ms: Option<u64>,
-    #[serde(default, deserialize_with = "number::<1, 31_536_000_000, _, _>")]
+    #[serde(default, deserialize_with = "number::<1, 3_153_600_000_000, _, _>")]
     key_lifetime_ms: Option<u64>,
     #[serde(default)]
     at_most_once: bool,

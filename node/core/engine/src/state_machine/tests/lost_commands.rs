@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use balsa_protocol::command::EffectState::Waiting;
 use balsa_protocol::command::{self as pb, command::Kind};
-use balsa_protocol::raft::{LogId, Membership};
+use balsa_protocol::raft::{LogId, Membership, entry::Payload};
 use prost::Message;
 
 use crate::command::{APPLY_VERSION, Outcome, Refusal};
 use crate::state_machine::Departure;
 use crate::testing::courier::{Effect, effect, invocation, path, target};
-use crate::testing::harness::{TERM, called_by, open, transfer};
+use crate::testing::harness::{TERM, called_by, entry, open, transfer};
 use crate::testing::on_a_wasm_thread;
 use crate::testing::shop::{MAIL, SHOP, Shop, request, to_mail};
 use crate::testing::sim_disk::SimDisk;
@@ -77,6 +77,27 @@ fn a_restore_by_a_machine_whose_clock_is_ahead_blocks_no_new_key() {
         let mut new = old.restored(restore_ms, restore_ms + 9000 * HOUR_MS);
         assert_eq!(new.enter(pay(&key_at(restore_ms - 1))), LOST);
         assert_eq!(new.effect_keys(pay(&key_at(restore_ms))).len(), 1);
+    });
+}
+
+#[test]
+fn new_keys_work_once_clocks_are_corrected_that_were_ahead_during_a_restore() {
+    on_a_wasm_thread(|| {
+        let old = Shop::new();
+        let (true_ms, wrong_ms) = (old.now_ms + HOUR_MS, old.now_ms + 9000 * HOUR_MS);
+        let mut new = old.restored(wrong_ms, wrong_ms);
+
+        let command = pb::Command {
+            apply_version: APPLY_VERSION,
+            time_ms: wrong_ms,
+            clock_ms: true_ms,
+            random: vec![0; 32].into(),
+            kind: Some(pay(&key_at(true_ms))),
+            budget_bytes: 0,
+        };
+        let payload = Some(Payload::Command(command.encode_to_vec().into()));
+        let outcome = new.append(entry(new.view().index() + 1, payload));
+        assert!(matches!(outcome, Outcome::Ok(_)), "{outcome:?}");
     });
 }
 

@@ -2,7 +2,7 @@
 //! the command succeeds. Modules get the texts in this file, so they cannot change.
 
 use balsa_protocol::command as pb;
-use balsa_sdk::abi::{Effect, Header};
+use balsa_sdk::abi::{Effect, GRPC, Header};
 use prost::Message;
 use wasmtime::{Caller, Linker};
 
@@ -168,11 +168,11 @@ fn key(call: &Call, position: u64, effect: &Effect) -> String {
 }
 
 /// What a command asks for again when it runs with new ids and a new time: the target, the method,
-/// and the parts of the path without a digit.
+/// and the parts of the path without a digit. A path of gRPC has no ids.
 fn kind_of(effect: &Effect) -> Effect {
     let path = effect.path.split('?').take(1).flat_map(|path| path.split('/'));
-    let words: Vec<_> =
-        path.filter(|part| !part.contains(|it: char| it.is_ascii_digit())).collect();
+    let is_id = |part: &str| effect.method != GRPC && part.contains(|it: char| it.is_ascii_digit());
+    let words: Vec<_> = path.filter(|part| !is_id(part)).collect();
     Effect {
         target: effect.target.clone(),
         method: effect.method.clone(),
