@@ -21,7 +21,17 @@ impl Life<'_> {
 
     /// Their clocks may differ a little.
     fn began_beside(&self, other: &Self) -> bool {
-        other.last.ends_ms().saturating_sub(self.first.folder.begun_ms) > UNARCHIVED_MS
+        let folder_ms = self.first.folder.begun_ms;
+        let begun_ms = self.restored_ms(other).map_or(folder_ms, |ms| ms.min(folder_ms));
+        other.last.ends_ms().saturating_sub(begun_ms) > UNARCHIVED_MS
+    }
+
+    /// When it was restored or recovered, if that was after `other` began. Its log indexes begin at
+    /// that time, in microseconds. A drill begins its folder much later: once its original is down.
+    fn restored_ms(&self, other: &Self) -> Option<u64> {
+        let restored_ms = self.first.backups.first()?.last / 1000;
+        let has_jumped = restored_ms > other.last.end()?.last / 1000 + UNARCHIVED_MS;
+        (has_jumped && restored_ms >= other.first.folder.begun_ms).then_some(restored_ms)
     }
 
     /// A new cluster counts from 1 instead.
@@ -211,6 +221,13 @@ mod tests {
         refused(memory, at(200), "several histories have");
         let folders = [at(120), at(35_000), None].map(|point| chosen(memory, point).unwrap());
         assert_eq!(folders, [100, 31_000, 31_000]);
+    }
+
+    #[test]
+    fn a_recovered_drill_that_outlives_its_original_is_not_chosen() {
+        let original = (1, 100, [(5, 100), (50, 60_000)]);
+        let drill = (2, 90_000, [(20_000_001, 90_000), (20_000_050, 99_000)]);
+        refused(&stored(&[original, drill]), None, "ran at the same time");
     }
 
     #[test]
