@@ -10,10 +10,13 @@ use uuid::Uuid;
 use crate::effects::operators::{answer, send, start};
 use crate::harness::{Act, Cluster, Setup, Target, balsa, until};
 
-async fn pay(cluster: &Cluster, key: &str) -> Result<Reply, Error> {
+fn payment(key: &str) -> Call {
     let (path, request) = (courier::path("shop", "Send"), effect("mail", "").encode_to_vec());
-    let call = Call { path, request: request.into(), kind: Kind::Command { key: key.into() } };
-    cluster.client().call(&call).await
+    Call { path, request: request.into(), kind: Kind::Command { key: key.into() } }
+}
+
+async fn pay(cluster: &Cluster, key: &str) -> Result<Reply, Error> {
+    cluster.client().call(&payment(key)).await
 }
 
 fn assert_refused(result: Result<Reply, Error>, reason: &str, text: &str) {
@@ -47,19 +50,23 @@ async fn an_opaque_key_runs_once_and_a_full_room_is_forecast_and_explained() {
     assert_refused(late.await, "KEY_FORGOTTEN", "has succeeded");
     assert_eq!(gets(&provider, 1).await.len(), 1);
 
-    let mut paid = 0;
-    let refused = loop {
-        match pay(&cluster, &format!("bulk-{paid}")).await {
-            Ok(_) => paid += 1,
-            refused => break refused,
-        }
+    for paid in 1..=1000 {
+        pay(&cluster, &format!("bulk-{paid}")).await.unwrap();
         if paid == 200 {
             let status = cluster.balsa(&["status"]).await;
-            assert!(format!("{status:?}").contains("will be full in about 3 h"), "{status:?}");
+            assert!(status.out.contains("will be full in about 3 h"), "{status:?}");
         }
-    };
-    assert!(paid > 900, "{paid}");
-    assert_refused(refused, "KEYS_FULL", "use UUIDv7 keys, raise limits.opaque_keys_bytes");
+    }
+    // A client retries this rejection until its timeout.
+    let impatient = node.client_within(Duration::from_secs(2));
+    until("new keys are rejected", async || {
+        let refused = impatient.call(&payment(&rand::random::<u64>().to_string())).await.err()?;
+        refused
+            .to_string()
+            .contains("use UUIDv7 keys, raise limits.opaque_keys_bytes")
+            .then_some(())
+    })
+    .await;
     pay(&cluster, &Uuid::now_v7().to_string()).await.unwrap();
 
     let text = std::fs::read_to_string(node.config()).unwrap();
