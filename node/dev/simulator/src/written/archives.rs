@@ -65,8 +65,8 @@ async fn a_dead_store_delays_nothing_and_its_gap_outlasts_the_leader() -> Rc<Wor
     world.within(RECOVERY, "the leader has trimmed its log", has_trimmed).await;
 
     archive::trouble(None);
-    let index = world.history.borrow().acknowledged() + 1;
-    let gap_ms = world.archived(index).await.gap_ms;
+    let beyond_the_gap = written(&world, old).await.index;
+    let gap_ms = world.archived(beyond_the_gap).await.gap_ms;
     assert!(gap_ms > 0);
     let after = written(&world, old).await;
     world.archived(after.index).await;
