@@ -483,7 +483,11 @@ impl Config {
     pub fn bootstrap_hash(&self) -> [u8; 32] {
         let members = self.cluster.nodes.iter().map(|node| (&node.name, &node.member.peer_addr));
         let agreed = (&self.cluster.name, members.collect::<Vec<_>>(), self.limits);
-        *blake3::hash(format!("{agreed:?}").as_bytes()).as_bytes()
+
+        // A node of the previous release lacks these two limits, and must get the same hash.
+        let Replicated { opaque_keys_min_ms: ms, opaque_keys_bytes: bytes, .. } = <_>::default();
+        let unset = format!("opaque_keys_min_ms: {ms}, opaque_keys_bytes: {bytes}, ");
+        *blake3::hash(format!("{agreed:?}").replace(&unset, "").as_bytes()).as_bytes()
     }
 }
 
