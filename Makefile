@@ -20,9 +20,9 @@ test-long:  ## Run the long tests that `make test ALL=1` leaves out
 test-%:     ## Run one part of the tests, such as test-etcd, test-typescript or test-kubernetes
 check:      ## Check formatting, dependencies, lints and documentation; changes nothing
 audit:      ## Check the dependencies for known vulnerabilities; needs a network
-simulate:   ## Simulate clusters under faults (docs/internals/simulator.md). SEEDS=1-100
+simulate:   ## Simulate clusters under faults (docs/internals/testing.md#the-simulator). SEEDS=1-100
 
-## Measure (docs/internals/benchmarks.md)
+## Measure (docs/internals/testing.md#benchmarks)
 bench:      ## Compare Balsa with etcd and PostgreSQL on this machine (three hours)
 bench-%:    ## Or one of cold, fuzz, history, live, migrate, review, swap, tables, trial, typescript
 soak:       ## Look for leaks and losses in three nodes under load and kills (two hours)

@@ -7,7 +7,7 @@ kind: Role
 metadata:
   name: balsa
 rules:
-  # A server reads its claim to notice a restored volume (docs/operating/snapshots.md).
+  # A server reads its claim to notice a restored volume (docs/operating/recovery.md).
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get]

@@ -82,7 +82,7 @@ def accounts(objects):
 
 @pytest.mark.parametrize("tool", ["kustomize", "Helm"])
 def test_only_the_recipe_gives_the_servers_an_account_of_their_own(tool, request, tmp_path):
-    page = (ROOT / "docs/operating/kubernetes-archives.md").read_text()
+    page = (ROOT / "docs/operating/kubernetes.md").read_text()
     recipe = page.split(f"### Archive with {tool}\n")[1].split("```")[1]
     if tool == "Helm":
         render = request.getfixturevalue("render")

@@ -10,7 +10,7 @@ KIND = ROOT / "k8s/tests/kind"
 
 
 @pytest.mark.parametrize(
-    "page", ["README.md", "docs/start/kind.md", "docs/operating/kubernetes-archives.md"]
+    "page", ["README.md", "docs/operating/kubernetes.md", "docs/operating/kubernetes.md"]
 )
 def test_a_case_runs_each_section_that_has_commands(page):
     cases = "".join(path.read_text() for path in [KIND / "cases", *KIND.glob("*.sh")])

@@ -72,7 +72,7 @@ def test_the_rules_for_plain_prometheus_are_up_to_date():
 def test_the_documented_scrape_configuration_is_valid():
     code, output = promtool("check", "config", "--lint-fatal", PLAIN / "prometheus.yml")
     assert code == 0 and f"{len(ALERTS) - 1} rules found" in output, output
-    assert (PLAIN / "prometheus.yml").read_text() in (ROOT / "docs/operating/alerts.md").read_text()
+    assert (PLAIN / "prometheus.yml").read_text() in (ROOT / "docs/reference/alerts.md").read_text()
 
 
 def check_firing(write, rules, text):
@@ -109,11 +109,11 @@ def test_an_alert_has_a_severity_and_texts(alert):
     assert alert["labels"]["severity"] in ("critical", "warning")
     assert annotations.keys() == {"summary", "description", "runbook"}
     assert "$labels.namespace" in annotations["summary"]
-    assert annotations["runbook"] == f"docs/operating/alerts.md#{alert['alert'].lower()}"
+    assert annotations["runbook"] == f"docs/reference/alerts.md#{alert['alert'].lower()}"
 
 
 def test_alerts_md_describes_all_alerts_in_order():
-    text = (ROOT / "docs/operating/alerts.md").read_text()
+    text = (ROOT / "docs/reference/alerts.md").read_text()
     assert re.findall(r"^## (Balsa\w+)$", text, re.MULTILINE) == list(ALERTS)
 
 

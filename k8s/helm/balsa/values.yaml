@@ -1,5 +1,5 @@
 # With these defaults, a release named `balsa` equals k8s/base.
-# The manifests call nodes "servers". docs/operating/helm.md has examples.
+# The manifests call nodes "servers". docs/operating/kubernetes.md#helm has examples.
 
 # --- Files: nodes reload these without a restart --------------------------------------------------
 
@@ -38,17 +38,17 @@ resources:
   requests: {cpu: 250m, memory: 512Mi, ephemeral-storage: 64Mi}
   limits: {memory: 512Mi, ephemeral-storage: 1Gi}
 
-# The volume of each node. A later change needs docs/operating/helm.md#enlarge-the-volumes.
+# The volume of each node. A later change needs docs/operating/kubernetes.md#enlarge-the-volumes.
 storage:
   size: 8Gi
   # Default: the cluster's default class.
   className: ""
 
 # Each node reads its own PersistentVolumeClaim, and so notices a volume that was restored from a
-# snapshot (docs/operating/snapshots.md).
+# snapshot (docs/operating/recovery.md#volume-snapshots).
 #
 # This and `tls.provision` need a Role. If you may not create Roles, set both to false, and create
-# the Secret yourself (docs/operating/helm.md#tls). Without a Role, the nodes also cannot delete an
+# the Secret yourself (docs/operating/kubernetes.md). Without a Role, the nodes also cannot delete an
 # unready pod that needs new settings, so you must delete that pod yourself.
 volumeIdentity:
   enabled: true
@@ -76,7 +76,7 @@ extraVolumeMounts: []
 # Only for sidecars: the nodes' container always has a token for Kubernetes' API.
 automountServiceAccountToken: false
 
-# --- Archive: docs/operating/kubernetes-archives.md -----------------------------------------------
+# --- Archive: docs/operating/kubernetes.md -----------------------------------------------
 
 archive:
   # Such as s3://bucket/balsa. This and encryptTo override `[archive]` in `config`.

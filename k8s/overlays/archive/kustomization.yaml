@@ -1,5 +1,5 @@
 # Servers that keep an archive in a bucket. Fill in settings.env first, as
-# docs/operating/kubernetes-archives.md describes.
+# docs/operating/kubernetes.md#archives-on-kubernetes describes.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 

@@ -22,7 +22,7 @@ spec:
         - name: balsa
           env:
             # These override balsa.toml.
-            # A server that receives a snapshot has two caches (docs/operating/tuning.md).
+            # A server that receives a snapshot has two caches (docs/operating/sizing.md).
             - name: BALSA_STORAGE__CACHE_BYTES
               value: 1 GiB
             - name: BALSA_TLS__CLIENTS

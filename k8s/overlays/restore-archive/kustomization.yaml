@@ -1,5 +1,5 @@
 # All of overlays/archive, but with stopped servers, and a Job that restores the volume of balsa-0
-# from the bucket. docs/operating/kubernetes-archives.md has the steps.
+# from the bucket. docs/operating/kubernetes.md#archives-on-kubernetes has the steps.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2154 # k8s/tests/kind/cases and k8s/tests/kind/run set these variables
 #
-# The case that follows docs/operating/kubernetes-archives.md, in the namespace
+# The case that follows docs/operating/kubernetes.md, in the namespace
 # `site`. The writer runs in the client of `default`, and the bucket in a container beside kind.
 
 # Makes `site` the namespace of this case.
@@ -27,7 +27,7 @@ case_archive() {
     rule serviceaccount:default/balsa '*' >>"$CHECKOUT/k8s/base/balsa.toml"
     start_bucket
     rm -f "$CHECKOUT/archive.key"
-    page docs/operating/kubernetes-archives.md 'The key'
+    page docs/operating/kubernetes.md 'The key'
     restore_with_kustomize
     restore_with_helm
     restore_after_an_empty_cluster
@@ -55,7 +55,7 @@ start_bucket() {
 
 new_site() {
     kubectl create namespace site >/dev/null
-    page docs/operating/kubernetes-archives.md 'Credentials'
+    page docs/operating/kubernetes.md 'Credentials'
 }
 # This cluster retains volumes, so their files are deleted here.
 lose_site() {
@@ -114,7 +114,7 @@ check_loss() {
 restore_with_kustomize() {
     sed -i 's|- ../../base|- ../kind|' "$CHECKOUT/k8s/overlays/archive/kustomization.yaml"
     new_site
-    page docs/operating/kubernetes-archives.md 'Archive with kustomize'
+    page docs/operating/kubernetes.md 'Archive with kustomize'
     write_with_times sudden
     # Servers that are asked to stop would archive the rest. In a disaster they cannot.
     docker exec bucket iptables --append INPUT --in-interface eth0 --jump DROP
@@ -123,7 +123,7 @@ restore_with_kustomize() {
     wait "$writer"
     docker exec bucket iptables --flush INPUT
     new_site
-    page docs/operating/kubernetes-archives.md 'Restore with kustomize'
+    page docs/operating/kubernetes.md 'Restore with kustomize'
     site_is_ready
     check_loss sudden "$cut"
     strangers_are_refused balsa
@@ -131,7 +131,7 @@ restore_with_kustomize() {
 
 restore_with_helm() {
     {
-        block docs/operating/kubernetes-archives.md 'Archive with Helm' yaml |
+        block docs/operating/kubernetes.md 'Archive with Helm' yaml |
             sed "s/age1\.\.\./$(age-keygen -y "$CHECKOUT/archive.key")/"
         echo "image: {repository: '$REGISTRY/balsa'}"
         echo "client: {image: {repository: '$REGISTRY/balsa-client'}}"
@@ -143,7 +143,7 @@ restore_with_helm() {
     lose_site
     wait "$writer"
     new_site
-    page docs/operating/kubernetes-archives.md 'Restore with Helm'
+    page docs/operating/kubernetes.md 'Restore with Helm'
     site_is_ready
     check_loss sudden "$cut"
     check_loss orderly "$(awk 'END { print $3 }' "$scratch/orderly")"
@@ -153,31 +153,31 @@ waits_beside_the_archive() {
     kubectl logs balsa-0 >"$scratch/why" && grep -q 'balsa begin-anew' "$scratch/why"
 }
 restore_after_an_empty_cluster() {
-    page docs/operating/kubernetes-archives.md 'If servers or volumes are left'
+    page docs/operating/kubernetes.md 'If servers or volumes are left'
     # The manual's command would wait for ready servers.
     limited helm upgrade balsa "$CHECKOUT/k8s/helm/balsa" --values "$CHECKOUT/values.yaml" \
         >/dev/null
     eventually "the empty servers wait" waits_beside_the_archive
-    page docs/operating/kubernetes-archives.md 'Begin anew'
+    page docs/operating/kubernetes.md 'Begin anew'
     site_is_ready
     client balsa list point >"$scratch/stored"
     [ ! -s "$scratch/stored" ] || fail "empty volumes have caused a restore"
     eventually "the empty cluster has an archive" is_restorable
-    page docs/operating/kubernetes-archives.md 'If servers or volumes are left'
+    page docs/operating/kubernetes.md 'If servers or volumes are left'
 
-    ! (page docs/operating/kubernetes-archives.md 'Restore with Helm') >/dev/null ||
+    ! (page docs/operating/kubernetes.md 'Restore with Helm') >/dev/null ||
         fail "the Job has chosen between two clusters"
     kubectl logs job/balsa-restore >"$scratch/log"
     grep -q 'several clusters' "$scratch/log" ||
         fail_with "$scratch/log" "the Job has another error"
-    ! (page docs/operating/kubernetes-archives.md 'Archive with Helm') >/dev/null ||
+    ! (page docs/operating/kubernetes.md 'Archive with Helm') >/dev/null ||
         fail "Helm starts servers after a restore that has failed"
     grep -q 'has not succeeded' "$scratch/log" || fail_with "$scratch/log" "Helm has another error"
     step "the Job refuses to choose a cluster, and Helm refuses to start the servers"
 
     kubectl delete job,secret balsa-restore >/dev/null
     echo "restore: {until: '$point'}" >>"$CHECKOUT/values.yaml"
-    page docs/operating/kubernetes-archives.md 'Restore with Helm'
+    page docs/operating/kubernetes.md 'Restore with Helm'
     site_is_ready
     [ "$(client balsa get point)" = before ] || fail "this is not the state of $point"
     check

@@ -144,7 +144,7 @@ case_source() {
     mkdir "$scratch/bin"
     docker cp "$(docker create "balsa:$VERSION"):/usr/local/bin/balsa" "$scratch/bin/" >/dev/null
     PATH=$scratch/bin:$PATH
-    page docs/start/kind.md '3. Use it'
+    page docs/operating/kubernetes.md '3. Use it'
     start_writer source
     apply_modules
     check_writes

@@ -133,11 +133,11 @@ case_uses() {
 case_steps() {
     healthy 3
     uid=$(pod_uid balsa-0)
-    page docs/start/kind.md '4. Delete a pod'
+    page docs/operating/kubernetes.md '4. Delete a pod'
     eventually "balsa-0 returns" replaced balsa-0 "$uid"
-    page docs/start/kind.md '5. Stop a machine'
+    page docs/operating/kubernetes.md '5. Stop a machine'
     healthy 3
-    page docs/start/kind.md '6. Turn on TLS'
+    page docs/operating/kubernetes.md '6. Turn on TLS'
     update_files
     client_is_ready
     eventually "the client gets the value" quietly client balsa get a

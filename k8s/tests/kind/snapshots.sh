@@ -1,5 +1,5 @@
 # shellcheck shell=sh disable=SC2154 # variables of `cases`
-# The case of docs/operating/snapshots.md, for `cases`.
+# The case of docs/operating/recovery.md, for `cases`.
 #
 # This cluster has no CSI driver. A snapshot is a copy of a volume's directory, and a restore is a
 # new claim for a new PersistentVolume with that directory. The file `origin` is linked instead of

@@ -1,4 +1,4 @@
-"""Names and passwords, as in docs/operating/passwords.md."""
+"""Names and passwords, as in docs/operating/etcd.md#users-and-passwords."""
 
 import asyncio
 import json

@@ -1,6 +1,6 @@
 //! `balsa member`: the members of the cluster, and what operators change about them.
 //!
-//! Files decide most of it: see docs/operating/members.md.
+//! Files decide most of it: see docs/operating/hosts.md#membership.
 
 use std::time::Duration;
 

@@ -24,7 +24,7 @@ who = [\"*\"] and call = [\"*\"] to balsa.toml.";
 
 const AHEAD: &str = "\
 warning: its log time is in the future, and the new cluster keeps that time. If this machine's clock
-is right, restore a state from before the jump (docs/concepts/clocks.md#undo-a-jump-ahead).";
+is right, restore a state from before the jump (docs/start/guarantees.md#undo-a-jump-ahead).";
 /// As in the alert.
 const AHEAD_MS: u64 = 60_000;
 
@@ -153,7 +153,7 @@ fn note_on_tls(config: &Config, is_closed: bool) -> Option<String> {
         Mode::Optional | Mode::Off => format!(
             "{BEFORE}, and so does the new one. Before you start the other nodes, add the empty \
              file `{PEERS_REQUIRED}` to their tls.dir; otherwise their peer ports are open until \
-             they have joined (docs/operating/tls.md#after-a-disaster)"
+             they have joined (docs/operating/security.md#after-a-disaster)"
         ),
     };
     Some(note)

@@ -188,7 +188,8 @@ pub(crate) enum Error {
     NotListed { config: PathBuf, section: String },
     #[error(
         "no module {name} is installed in {}; pass a file, such as ./{name}.wasm. Balsa's own \
-         come with its packages, or from `make modules` in a checkout: see docs/modules/modules.md",
+         come with its packages, or from `make modules` in a checkout: see \
+         docs/modules/writing-modules.md",
         .dir.display()
     )]
     NotInstalled { name: String, dir: PathBuf },

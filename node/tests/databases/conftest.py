@@ -15,7 +15,7 @@ from rig import UP_PORTS, Supervisor, free_ports
 sys.path.append(str(Path(__file__).parents[1] / "installed"))
 from shell import PATIENCE_S, ROOT, commands, run, until
 
-PAGE = "docs/operating/postgresql.md"
+PAGE = "docs/operating/import.md"
 FOLLOW = commands(PAGE)["Keep it current"]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 BALSA = Path(os.environ.get("BALSA_BINARY") or TARGET / "debug/balsa").absolute()

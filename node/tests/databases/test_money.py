@@ -12,7 +12,7 @@ CUSTOMER = "0192f0c1-7a8b-7cde-af00-112233445566"
 
 
 def section(heading):
-    page = ROOT / "docs/modules/money.md"
+    page = ROOT / "docs/modules/state.md"
     run(sys.executable, ROOT / ".ci/page", page, heading, timeout=10 * PATIENCE_S)
 
 

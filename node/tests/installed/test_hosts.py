@@ -183,7 +183,7 @@ def test_only_a_new_host_requires_tls_of_peers(host):
     host.sh(INSTALL["The .deb"])
     host.becomes_ready()
     assert "peer port of balsa-0 is open" in host.sh("balsa status 2>&1")
-    host.sh(commands("docs/operating/tls.md")["The .deb"])
+    host.sh(commands("docs/operating/security.md")["The .deb"])
     until(lambda: "TLS_REQUIRED" in host.sh(STRANGER))
 
 

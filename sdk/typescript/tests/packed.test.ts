@@ -14,7 +14,7 @@ const LINKED = `@bufbuild/buf @bufbuild/protobuf @bufbuild/protoc-gen-es @connec
 const TSC = "npx tsc --noEmit --strict --skipLibCheck";
 
 const read = (path: string) => readFileSync(resolve(WORKSPACE, path), "utf8");
-const manual = read("../../docs/modules/typescript-client.md");
+const manual = read("../../docs/modules/web-app.md");
 const block = (language: string, at = 1) =>
   manual.split(`\`\`\`${language}\n`)[at]!.split("```")[0]!;
 

@@ -37,7 +37,7 @@ of balsa.toml, and otherwise the number of one in modules.d.
   {{- if gt $size (mul 280 1024) }}
     {{- fail (cat "modules, config and files have" (div (add $size 1023) 1024) "KiB, but a release"
       "holds 280 KiB; compress modules with `zstd -19`, or see"
-      "docs/operating/helm.md#large-modules") }}
+      "docs/operating/kubernetes.md#large-modules") }}
   {{- end }}
 
   {{- /* A client-side apply copies each ConfigMap into an annotation of 256 KiB. */}}

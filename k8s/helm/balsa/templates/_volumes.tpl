@@ -12,7 +12,7 @@ naming the size, and only after Helm has changed the other objects.
     {{- if and (eq .metadata.name "data") $has $wanted (ne $has $wanted) }}
       {{- fail (print "storage.size is " $.Values.storage.size ", but the StatefulSet " $name " has "
         $size ", which Kubernetes cannot change in place; follow"
-        " docs/operating/helm.md#enlarge-the-volumes") }}
+        " docs/operating/kubernetes.md#enlarge-the-volumes") }}
     {{- end }}
   {{- end }}
 {{- end }}

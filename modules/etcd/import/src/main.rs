@@ -1,5 +1,5 @@
 //! `balsa-etcd-import`: copies a running etcd into the module `etcd`, and back
-//! (docs/operating/etcd-moving.md).
+//! (docs/operating/etcd.md#moving-from-etcd-and-back).
 
 mod connection;
 mod export;

@@ -21,7 +21,7 @@ const CALM: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(250);
 /// For the operator who finds the file. Only its name is read.
 const TEXT: &str = "Not all nodes of this cluster see this archive, so another place may have \
-                    later commands.\nSee docs/operating/archives.md#a-shared-directory\n";
+                    later commands.\nSee docs/operating/backups.md#a-shared-directory\n";
 
 /// What a node knows about the places to which its cluster archives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -93,7 +93,7 @@ impl std::fmt::Debug for Replica {
 }
 
 /// Timeout for closing, after the node has stopped serving. Without effects, a stop takes under 30 s
-/// (docs/operating/operations.md): 7 s for load balancers, 5 s for calls, 5 s for commands
+/// (docs/operating/hosts.md#running-nodes): 7 s for load balancers, 5 s for calls, 5 s for commands
 /// forwarded by other nodes, 2 s for the last spans, and a few for leadership. Closing only
 /// completes the archive, and makes the next start faster.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(6);

@@ -102,7 +102,8 @@ impl Rejoin {
                 "acknowledged entries are gone, as after a restore of the volumes: the archive has \
                  entry {archived} of this cluster, and a majority of the voters lacks it. Start \
                  any member that still has its original data. Otherwise restore the archive, or \
-                 give up those entries with `balsa recover --all` (docs/operating/snapshots.md)"
+                 give up those entries with `balsa recover --all` \
+                 (docs/operating/recovery.md#volume-snapshots)"
             )
         })
     }

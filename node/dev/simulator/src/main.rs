@@ -1,4 +1,4 @@
-//! A whole cluster and its clients in one process, from one seed. `docs/internals/simulator.md` is
+//! A whole cluster and its clients in one process, from one seed. `docs/internals/testing.md` is
 //! its manual.
 //!
 //! Unchanged nodes run on a simulated [`kernel`]. A seed chooses the [`scenario`], the [`faults`],

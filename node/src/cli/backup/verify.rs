@@ -102,7 +102,7 @@ fn wrong_age(end_ms: u64, now_ms: u64, limit: Duration) -> Option<String> {
     } else if Duration::from_millis(end_ms.saturating_sub(wall_clock_ms())) > limit.max(STALLED) {
         Some(format!(
             "it ends at {end}, in the future, so its age is unknown; log time or this machine's \
-             clock is wrong (docs/concepts/clocks.md)"
+             clock is wrong (docs/start/guarantees.md#clocks)"
         ))
     } else {
         None

@@ -19,7 +19,7 @@ use crate::common::output::for_shell;
 use crate::common::{Error, Terminal};
 
 const NO_MODULE: &str = "the cluster does not have the module `lock`; activate lock.wasm with \
-    `balsa module push`, see docs/modules/modules.md";
+    `balsa module push`, see docs/modules/writing-modules.md";
 
 const ACQUIRE: &str = "/lock.v1.Lock/Acquire";
 const RENEW: &str = "/lock.v1.Lock/Renew";

@@ -260,7 +260,7 @@ fn a_missing_module_is_named_and_nothing_stays_behind() {
     let dir = TempDir::new().unwrap();
     for (module, words) in [
         ("none", "no module none is installed"),
-        ("none", "docs/modules/modules.md"),
+        ("none", "docs/modules/writing-modules.md"),
         ("none.wasm", "/none.wasm"),
     ] {
         let error = refused(&Args { modules: vec![module.into()], ..new_cluster() }, dir.path());

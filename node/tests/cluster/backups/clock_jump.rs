@@ -8,7 +8,7 @@ use super::places::shell;
 use crate::harness::{Cluster, Setup, until};
 use crate::members::clocks::{key_at, now, put};
 
-const PAGE: &str = include_str!("../../../../docs/concepts/clocks.md");
+const PAGE: &str = include_str!("../../../../docs/start/guarantees.md");
 const RESTORE: &str =
     "balsa restore /mnt/archive --until '0s ago' --config balsa.toml --name balsa-0";
 const HOUR: Duration = Duration::from_secs(3600);

@@ -1,4 +1,4 @@
-//! A node behind Traefik, with the configuration in `docs/operating/proxies.md`.
+//! A node behind Traefik, with the configuration in `docs/operating/hosts.md`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -24,7 +24,7 @@ fn setup() -> Setup<'static> {
 
 /// The block of the page that begins with this comment.
 fn documented(file: &str) -> String {
-    let page = fs::read_to_string(format!("{ROOT}/docs/operating/proxies.md")).unwrap();
+    let page = fs::read_to_string(format!("{ROOT}/docs/operating/hosts.md")).unwrap();
     let (_, rest) = page.split_once(&format!("```toml\n# {file}\n")).unwrap();
     rest.split_once("```").unwrap().0.to_owned()
 }

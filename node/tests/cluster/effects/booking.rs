@@ -1,5 +1,5 @@
 //! `modules/booking` as its readers meet it: the commands and the code of
-//! `docs/modules/calls-and-effects.md`. Its page is tested in `sdk/typescript/client`.
+//! `docs/modules/effects.md`. Its page is tested in `sdk/typescript/client`.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::harness::{
     Ran, end_with_this_process, free_ports, program_at, run, show_end, turn, until,
 };
 
-const CHAPTER: &str = "docs/modules/calls-and-effects.md";
+const CHAPTER: &str = "docs/modules/effects.md";
 const CONFIG: &str = "modules/booking/balsa.toml";
 const EXPORT: &str = "export BALSA_DIR=";
 /// The files in `modules/booking` that are needed to run it.

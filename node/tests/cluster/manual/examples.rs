@@ -55,7 +55,7 @@ fn blocks_of(page: &str, text: &str) -> Vec<Block> {
 
 fn all_blocks() -> Vec<Block> {
     let mut pages = files(&root().join("docs/modules"));
-    pages.push(root().join("docs/reference/feeds.md"));
+    pages.push(root().join("docs/modules/live-queries.md"));
     let blocks =
         |page: PathBuf| blocks_of(page.file_name().unwrap().to_str().unwrap(), &read(&page));
     pages.into_iter().flat_map(blocks).collect()

@@ -24,7 +24,7 @@ mod long {
             async || cluster.status().await.archive.filter(|it| it.restorable_index > 0);
         until("the archive has a backup", has_backup).await;
 
-        let guide = read("docs/modules/history.md").replace("/mnt/archive", &archive);
+        let guide = read("docs/modules/testing.md").replace("/mnt/archive", &archive);
         let guide = guide.replace(" target/", &format!(" {}/", target_dir().display()));
         // Blocks of plain text show what the audit prints for other archives.
         for block in guide.split("```").skip(1).step_by(2).filter(|it| !it.starts_with("text\n")) {

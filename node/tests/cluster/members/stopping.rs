@@ -8,7 +8,7 @@ use crate::fixtures::hostile::{ADD, number};
 use crate::fixtures::load::Load;
 use crate::harness::{Cluster, Setup, until};
 
-/// What docs/operating/operations.md says, with the usual time for load balancers.
+/// What docs/operating/hosts.md#running-nodes says, with the usual time for load balancers.
 const END: Duration = Duration::from_secs(30);
 
 /// The longest drain wait, to distinguish a node that waits for load balancers from one that does

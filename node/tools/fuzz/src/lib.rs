@@ -2,7 +2,7 @@
 //!
 //! A [`Search`] makes many short runs from one state. It knows a module only by its descriptors, its
 //! constants and what it does, and the same seed gives the same steps.
-//! docs/internals/search.md has the design.
+//! docs/internals/architecture.md#the-search-for-a-modules-bugs has the design.
 
 mod answers;
 mod behaviour;

@@ -1,4 +1,4 @@
-// Modules for Balsa in TypeScript. See docs/reference/typescript.md.
+// Modules for Balsa in TypeScript. See docs/reference/sdks.md#the-typescript-sdk.
 
 export type { Config } from "./config.ts";
 export type { Caller, Context, View } from "./context.ts";

@@ -4,7 +4,7 @@ import * as sdk from "balsa-sdk";
 import { expect, test } from "vitest";
 
 const at = (path: string) => new URL(path, import.meta.url);
-const reference = readFileSync(at("../../../../docs/reference/typescript.md"), "utf8");
+const reference = readFileSync(at("../../../../docs/reference/sdks.md"), "utf8");
 
 test("the reference names all that a module can import", () => {
   for (const name of Object.keys(sdk)) expect(reference).toMatch(new RegExp(`\\b${name}[(.\`]`));

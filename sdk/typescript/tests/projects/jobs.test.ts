@@ -8,7 +8,7 @@ import { Project, balsa } from "./project.ts";
 const path = (relative: string) => fileURLToPath(new URL(relative, import.meta.url));
 
 test("09:00 in Berlin holds over daylight saving and outages", async () => {
-  const page = readFileSync(path("../../../../docs/modules/local-time.md"), "utf8");
+  const page = readFileSync(path("../../../../docs/modules/timers.md"), "utf8");
   const project = await Project.create();
   symlinkSync(path("../../node_modules/@date-fns"), project.path("node_modules/@date-fns"));
   project.write(

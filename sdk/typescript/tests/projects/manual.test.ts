@@ -18,7 +18,7 @@ const OTHER_PAGES = ["calls-and-effects.md", "money.md", "typescript-client.md"]
 
 function blocks(language: string): string[] {
   const names = readdirSync(`${ROOT}/docs/modules`).filter((name) => !OTHER_PAGES.includes(name));
-  const pages = [...names.map((name) => `docs/modules/${name}`), "docs/reference/feeds.md"];
+  const pages = [...names.map((name) => `docs/modules/${name}`), "docs/modules/live-queries.md"];
   const fenced = pages.map(read).join("").split("```" + language + "\n");
   return fenced.slice(1).map((rest) => rest.split("```")[0]!);
 }

@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 import packages, { type Package } from "./packages.ts";
 import { Project, balsa } from "./project.ts";
 
-const MANUAL = new URL("../../../../docs/reference/typescript-environment.md", import.meta.url);
+const MANUAL = new URL("../../../../docs/modules/typescript.md", import.meta.url);
 const VERDICTS = {
   nothing: "works",
   zones: "works with [time zones](#time-zones)",

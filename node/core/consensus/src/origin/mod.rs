@@ -315,7 +315,7 @@ fn warn_of_stopped_copy(sign: &str) -> String {
     let note = format!(
         "this data directory is a copy of a stopped node's: {sign}. That is right if you have \
          moved the node. If the original has run since the copy, the cluster can lose acknowledged \
-         writes (docs/operating/snapshots.md)"
+         writes (docs/operating/recovery.md#volume-snapshots)"
     );
     tracing::warn!("{note}");
     note

@@ -93,7 +93,7 @@ pub enum NotYet {
     /// No node that answers belongs to a cluster, but these have the data of one.
     #[error(
         "nodes wait on restored volumes: {0}. Start all nodes, and delete no data. If they elect \
-         no leader, run `balsa recover --all` once (docs/operating/snapshots.md)"
+         no leader, run `balsa recover --all` once (docs/operating/recovery.md#volume-snapshots)"
     )]
     Restored(String),
     /// A condition that a later attempt, or an operator, may change.

@@ -146,7 +146,7 @@ impl Moves {
                 let _ = self.superseded.set(format!(
                     "has the old data directory of a member that has moved to {}, and may lack \
                      what that member has acknowledged since. To move the member here, stop it, \
-                     and copy its present directory (docs/operating/members.md, Changing addresses)",
+                     and copy its present directory (docs/operating/hosts.md, Changing addresses)",
                     place.addr
                 ));
             } else {

@@ -122,7 +122,7 @@ impl Restored {
         let damage = self.damage().map(|it| format!(" Its data is damaged: {it}."));
         let text = format!(
             "{why}.{} This node does not vote, and keeps its data. {next} \
-             (docs/operating/snapshots.md)",
+             (docs/operating/recovery.md#volume-snapshots)",
             damage.unwrap_or_default()
         );
         tracing::error!("{text}");

@@ -71,7 +71,7 @@ impl Clock {
             format!(
                 "log time is {} ahead of the nodes' clocks, so jobs run early; if the clocks are \
                  right, it runs at half speed for {} to let them catch up, unless you undo the \
-                 jump (docs/concepts/clocks.md#undo-a-jump-ahead)",
+                 jump (docs/start/guarantees.md#undo-a-jump-ahead)",
                 in_words(ahead_ms),
                 in_words(ahead_ms.saturating_mul(2))
             )

@@ -82,7 +82,7 @@ impl FreshStart {
             "all nodes are empty, but {why}. If volumes are only missing, mount them. If they are \
              lost, stop the nodes, and run `balsa restore {place}{key} {flags}`. To begin with no \
              data instead, run `balsa begin-anew {flags}` on that node \
-             (docs/operating/archives.md#empty-nodes-wait)"
+             (docs/operating/backups.md#empty-nodes-wait)"
         ))
     }
 

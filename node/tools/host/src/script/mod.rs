@@ -1,7 +1,7 @@
 //! Scripts for a [`Host`](crate::Host): steps, what they find, and their form as JSON lines.
 //!
 //! A search works with [`Step`]s, which hold encoded messages. A [`Session`] reads lines, runs them
-//! and replies. docs/reference/test-host.md has the format.
+//! and replies. docs/reference/sdks.md#the-test-harness has the format.
 
 mod expect;
 mod finding;

@@ -190,7 +190,7 @@ fn grpc_response(json: &Value, host: &Host, target: &str, skip: usize) -> Result
 mod tests {
     #[test]
     fn the_reference_has_every_step() {
-        let reference = include_str!("../../../../../docs/reference/test-host.md");
+        let reference = include_str!("../../../../../docs/reference/sdks.md");
         for verb in super::STEPS.split(' ').chain(super::OTHERS.split(' ')) {
             assert!(reference.contains(&format!("| `{{\"{verb}\":")), "{verb}");
         }

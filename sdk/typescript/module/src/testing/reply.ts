@@ -11,7 +11,7 @@ export interface Profile {
   folded: string;
 }
 
-/** docs/reference/test-host.md lists all members. */
+/** docs/reference/sdks.md#the-test-harness lists all members. */
 export interface Reply {
   code?: string;
   message?: string;

@@ -2,7 +2,7 @@
 //!
 //! The fuel that a call used, and whether it ran out, enter the digest. wasmtime's own rules change
 //! between its versions, so it counts nothing. These rules give the results of wasmtime 48, with
-//! which the first logs were written. docs/internals/fuel.md states them; none may ever change.
+//! which the first logs were written. docs/internals/formats.md states them; none may ever change.
 
 mod code;
 mod constants;

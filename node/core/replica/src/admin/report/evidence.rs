@@ -7,7 +7,7 @@ pub(super) fn warning(node: &NodeStatus) -> Option<String> {
     (node.reachable && !node.unread_claim.is_empty()).then(|| {
         format!(
             "{} cannot tell whether its volume was restored, and goes on asking Kubernetes: {} \
-             (docs/operating/snapshots.md)",
+             (docs/operating/recovery.md#volume-snapshots)",
             node.name, node.unread_claim
         )
     })
@@ -20,7 +20,7 @@ pub(super) fn note(nodes: &[NodeStatus]) -> Option<String> {
     (!names.is_empty()).then(|| {
         format!(
             "no evidence on the volume would show a restore of {}, so never start a node on an \
-             old copy of its data (docs/operating/snapshots.md)",
+             old copy of its data (docs/operating/recovery.md#volume-snapshots)",
             names.join(", ")
         )
     })

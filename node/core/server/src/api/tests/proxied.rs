@@ -25,9 +25,9 @@ const GRPC_WEB: Headers<'_> = &[("content-type", "application/grpc-web+json")];
 /// Nothing but `proxy_pass`.
 const DEFAULTS: &str = "server { listen 8080; location / { proxy_pass http://127.0.0.1:6000; } }";
 
-/// The configuration in `docs/operating/proxies.md`.
+/// The configuration in `docs/operating/hosts.md`.
 fn documented() -> String {
-    let page = std::fs::read_to_string(format!("{ROOT}/docs/operating/proxies.md")).unwrap();
+    let page = std::fs::read_to_string(format!("{ROOT}/docs/operating/hosts.md")).unwrap();
     page.split_once("```nginx\n").unwrap().1.split_once("```").unwrap().0.to_owned()
 }
 

@@ -30,12 +30,12 @@ pub(super) const FILE: &str = meta::TLS_MODES;
 pub const CREATE_OR_OPT_OUT: &str = "Give all nodes their certificates again, or create new ones \
     with `balsa cert create --config balsa.toml` (in Kubernetes: `balsa cert secret | kubectl \
     apply -f -`). To run without TLS instead, set tls.peers = \"off\" on all nodes \
-    (docs/operating/tls.md#after-a-disaster)";
+    (docs/operating/security.md#after-a-disaster)";
 /// The same for a node whose `balsa.toml` says "required".
 const CREATE_OR_RELAX: &str = "Give the node its certificates, or create new ones for all nodes \
     with `balsa cert create --config balsa.toml` (in Kubernetes: `balsa cert secret | kubectl \
     apply -f -`). To run without TLS instead, set the modes in [tls] to \"optional\", and then to \
-    \"off\" (docs/operating/tls.md#after-a-disaster)";
+    \"off\" (docs/operating/security.md#after-a-disaster)";
 
 /// The TLS of both ports.
 #[derive(Default)]
@@ -190,7 +190,7 @@ impl Ports {
                     "tls.peers stays \"required\", as this cluster has been. Add the empty file \
                      `{PEERS_REQUIRED}` to tls.dir, so that a new node requires TLS from its \
                      start; or, to turn TLS off, set \"off\" on all nodes \
-                     (docs/operating/tls.md#after-a-disaster)"
+                     (docs/operating/security.md#after-a-disaster)"
                 );
                 raised(Mode::Required, Some(why))
             }

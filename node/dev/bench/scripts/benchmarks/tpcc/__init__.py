@@ -1,1 +1,1 @@
-"""The load `tpcc`, which is derived from TPC-C; see docs/internals/benchmarks.md."""
+"""The load `tpcc`, which is derived from TPC-C; see docs/internals/testing.md#benchmarks."""
