@@ -104,7 +104,7 @@ def test_another_size_of_the_volumes_names_the_steps(upgrade, stored, wanted, di
     servers["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"] = stored
     ran = upgrade([servers], f"--set=storage.size={wanted}")
     assert ran.returncode == differs, ran.stderr
-    assert ("helm.md#enlarge-the-volumes" in ran.stderr) == differs
+    assert ("kubernetes.md#enlarge-the-volumes" in ran.stderr) == differs
 
 
 def test_without_the_statefulset_the_size_can_change(upgrade):
