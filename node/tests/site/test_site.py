@@ -10,22 +10,8 @@ import pytest
 ROOT = Path(__file__).resolve().parents[3]
 WIDE = 1280
 NARROW = 390
-GUIDE = [
-    *("tour", "install", "concepts/index"),
-    *("writing-modules", "state", "timers", "effects", "migrations", "testing"),
-    *("clients", "consistency", "kubernetes", "hosts", "sizing", "security", "monitoring"),
-    *("backups", "archives", "recovery", "upgrades"),
-]
-GROUPS = [
-    "Web apps",
-    "More for modules",
-    "Data",
-    "etcd",
-    "More for operators",
-    "Reference",
-    "Internals",
-    "More from the repository",
-]
+LEARN = ["install", "tour", "concepts", "guarantees"]
+GROUPS = ["Build", "Operate", "Reference", "Internals", "More from the repository"]
 
 
 def search(browser, word):
@@ -38,7 +24,7 @@ def search(browser, word):
 @pytest.mark.parametrize(
     ("word", "page"),
     [
-        ("quorum", "docs/concepts/consistency.html"),
+        ("quorum", "docs/start/guarantees.html"),
         ("backpressure", "docs/reference/limits.html"),
         ("cron", "docs/modules/timers.html"),
         ("PITR", "docs/operating/backups.html"),
@@ -64,21 +50,21 @@ def visible_in_sidebar(browser, selector, attribute):
     return browser.evaluate(f"{visible}.map((it) => it.{attribute})")
 
 
-def test_the_sidebar_shows_the_guide_and_folds_the_rest(browser, site):
+def test_the_sidebar_shows_the_first_part_and_folds_the_rest(browser, site):
     browser.open(site)
     shown = visible_in_sidebar(browser, "a[href]", "pathname")
-    for path, name in zip(shown, ["index", "docs/index", *GUIDE, "api/index"], strict=True):
+    for path, name in zip(shown, ["index", "docs/index", *LEARN, "api/index"], strict=True):
         assert path.endswith(f"/{name}.html")
     assert visible_in_sidebar(browser, "span", "textContent") == GROUPS
 
     # The middle of the line is neither the group's name nor its arrow.
-    browser.click("//*[@id='mdbook-sidebar']//span[span='etcd']")
-    assert "In place of etcd" in visible_in_sidebar(browser, "a[href]", "textContent")
+    browser.click("//*[@id='mdbook-sidebar']//span[span='Build']")
+    assert "Timers" in visible_in_sidebar(browser, "a[href]", "textContent")
 
     # A page opens its own group, and no other.
-    browser.open(f"{site}docs/operating/helm.html")
+    browser.open(f"{site}docs/operating/kubernetes.html")
     shown = visible_in_sidebar(browser, "a[href]", "textContent")
-    assert "Helm" in shown and "In place of etcd" not in shown
+    assert "Kubernetes" in shown and "Timers" not in shown
 
 
 @pytest.mark.parametrize("crate", ["balsa_sdk", "balsa_build"])
@@ -91,7 +77,7 @@ def test_the_sidebar_leads_to_the_rustdoc(browser, site, crate):
 
 
 @pytest.mark.parametrize("width", [WIDE, NARROW])
-@pytest.mark.parametrize("page", ["index", "docs/reference/glossary"])
+@pytest.mark.parametrize("page", ["index", "docs/start/concepts"])
 def test_a_page_fits_the_screen(browser, site, page, width):
     browser.open(f"{site}{page}.html", width)
     browser.save_screenshot(f"{Path(page).name}-{width}")
