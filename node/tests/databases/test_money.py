@@ -1,4 +1,4 @@
-"""The page "Money, dates and ids" in both languages, and its rows in the other tools."""
+"""The section "Money, dates and ids" in both languages, and its rows in the other tools."""
 
 import json
 import sys

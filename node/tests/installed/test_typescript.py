@@ -75,7 +75,8 @@ def reader(packages, tmp_path):
 def test_the_guide_needs_only_the_deb_and_node(reader):
     reader.run("cargo", status=127)
     files = []
-    for text, kind, block in BLOCK.findall((ROOT / "docs/modules/typescript.md").read_text()):
+    guide, _ = (ROOT / "docs/modules/typescript.md").read_text().split("\n## Messages\n")
+    for text, kind, block in BLOCK.findall(guide):
         files += re.findall(r"`([\w/]+\.(?:ts|proto|json))`", text)
         if kind == "diff":
             reader.edit(files[-1], block)

@@ -13,8 +13,8 @@ use tokio::process::{Child, Command};
 use crate::harness::{
     Ran, end_with_this_process, free_ports, program_at, run, show_end, turn, until,
 };
+use crate::manual::section;
 
-const CHAPTER: &str = "docs/modules/effects.md";
 const CONFIG: &str = "modules/booking/balsa.toml";
 const EXPORT: &str = "export BALSA_DIR=";
 /// The files in `modules/booking` that are needed to run it.
@@ -22,6 +22,10 @@ const FILES: [&str; 2] = ["balsa.toml", "payments.py"];
 
 fn read(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).unwrap()
+}
+
+fn chapter() -> String {
+    section("docs/modules/effects.md", "Try it on a cluster")
 }
 
 /// The language and the text of each block of code.
@@ -53,20 +57,19 @@ impl Example {
         };
         let addresses = [("client", 1), ("peer", 2), ("http", 3)]
             .map(|(name, offset)| format!("{name}_addr = \"127.0.0.1:{}\"\n", port + offset));
-        let adapted = |path: &str| {
-            read(path)
-                .replace("6900", &port.to_string())
+        let adapted = |text: String| {
+            text.replace("6900", &port.to_string())
                 .replace(":6100", &format!(":{}", port + 1))
                 .replace("replicas = 3", &format!("[node]\n{}", addresses.concat()))
                 .replace("give_up_after_ms = 3000", "give_up_after_ms = 200")
         };
         for path in FILES.map(|file| format!("modules/booking/{file}")) {
-            write(&path, adapted(&path).as_bytes());
+            write(&path, adapted(read(&path)).as_bytes());
         }
         for (module, wasm) in [("booking", booking), ("ledger", &module_wasm("ledger"))] {
             write(&format!("target/wasm/wasm32-wasip1/wasm/{module}.wasm"), wasm);
         }
-        Self { servers: Vec::new(), chapter: adapted(CHAPTER), dir, port }
+        Self { servers: Vec::new(), chapter: adapted(chapter()), dir, port }
     }
 
     async fn start(booking: &[u8]) -> Self {
@@ -143,7 +146,7 @@ fn the_code_in_the_chapter_is_that_of_the_module() {
     let files = files.iter().chain(&FILES).chain(&["proto/events.proto", "web/seats.ts"]);
     let files = files.map(|file| read(&format!("modules/booking/{file}")));
     let source = unindented(&files.collect::<String>());
-    for (language, block) in blocks(&read(CHAPTER)) {
+    for (language, block) in blocks(&chapter()) {
         let is_run = ["sh", "console"].contains(&language) || is_appended(block);
         assert!(is_run || source.contains(&unindented(block)), "not in the module:\n{block}");
     }

@@ -7,7 +7,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use super::{files, read, root};
+use super::{files, read, root, sections};
 use crate::harness::projects::{cargo, new_project};
 use crate::harness::{balsa, turn};
 
@@ -15,47 +15,58 @@ use crate::harness::{balsa, turn};
 const COMPILED: [&str; 3] = ["protobuf", "rust", "ts"];
 /// Commands, their output, and configuration.
 const NOT_CODE: [&str; 7] = ["", "console", "json", "nginx", "sh", "text", "toml"];
-/// Pages with other code, which is in neither project.
-const OTHER_CODE: [(&str, &[&str]); 9] = [
-    // Tests follow these pages, or compare them with the module that they quote.
-    ("calls-and-effects.md", &["protobuf", "rust", "toml", "ts"]),
-    ("fuzzing.md", &["diff"]),
-    ("history.md", &["diff"]),
-    ("money.md", &["protobuf", "rust", "ts"]),
-    ("typescript.md", &["diff"]),
+/// Other code, which is in neither project: its page, its section if not all, and its languages.
+const OTHER_CODE: [(&str, Option<&str>, &[&str]); 8] = [
+    // Tests follow these, or compare them with the module that they quote.
+    ("effects.md", Some("Try it on a cluster"), &["toml"]),
+    ("state.md", Some("Money, dates and ids"), &["protobuf", "rust", "ts"]),
+    ("testing.md", Some("Searching for bugs"), &["diff"]),
+    ("testing.md", Some("Which command broke this invariant?"), &["diff"]),
+    ("typescript.md", None, &["diff"]),
+    // This needs a package from npm.
+    ("typescript.md", Some("JavaScript in a module"), &["ts"]),
     // Clients. `alone::callers` runs those of clients.md, and a test checks one in React.
-    ("clients.md", &["go", "java", "js", "python"]),
-    ("http.md", &["js"]),
-    ("typescript-client.md", &["js", "ts", "tsx"]),
-    // Fragments of `.proto` files.
-    ("service-options.md", &["proto"]),
+    ("clients.md", None, &["go", "java", "js", "python"]),
+    ("web-app.md", None, &["js", "ts", "tsx"]),
 ];
-/// TypeScript lacks what these describe.
-const ONLY_RUST: [&str; 1] = ["earlier-values.md"];
+/// TypeScript lacks what these sections describe.
+const ONLY_RUST: [&str; 1] = ["Earlier values"];
 
 struct Block {
     page: String,
+    section: String,
     language: String,
     code: String,
 }
 
+impl Block {
+    fn is_other_code(&self) -> bool {
+        OTHER_CODE.iter().any(|(page, section, languages)| {
+            *page == self.page
+                && section.is_none_or(|section| section == self.section)
+                && languages.contains(&&*self.language)
+        })
+    }
+}
+
 /// The blocks of a page, without its other code.
 fn blocks_of(page: &str, text: &str) -> Vec<Block> {
-    let block = |fenced: &str| {
-        let (language, code) = fenced.split_once('\n').unwrap();
-        Block { page: page.into(), language: language.into(), code: code.into() }
-    };
-    let mut blocks: Vec<_> = text.split("```").skip(1).step_by(2).map(block).collect();
-
-    if let Some((_, languages)) = OTHER_CODE.iter().find(|(name, _)| *name == page) {
-        blocks.retain(|block| !languages.contains(&&*block.language));
+    let mut blocks = Vec::new();
+    for (heading, body) in sections(text) {
+        for fenced in body.split("```").skip(1).step_by(2) {
+            let (language, code) = fenced.split_once('\n').unwrap();
+            let [page, section, language, code] = [page, heading, language, code].map(String::from);
+            blocks.push(Block { page, section, language, code });
+        }
     }
+
+    blocks.retain(|block| !block.is_other_code());
     blocks
 }
 
 fn all_blocks() -> Vec<Block> {
     let mut pages = files(&root().join("docs/modules"));
-    pages.push(root().join("docs/modules/live-queries.md"));
+    pages.retain(|page| page.extension() == Some("md".as_ref()));
     let blocks =
         |page: PathBuf| blocks_of(page.file_name().unwrap().to_str().unwrap(), &read(&page));
     pages.into_iter().flat_map(blocks).collect()
@@ -69,14 +80,14 @@ fn blocks(language: &str) -> Vec<String> {
 /// Describes each block that no test would compile, or that lacks its counterpart in TypeScript.
 fn gaps(blocks: &[Block]) -> Vec<String> {
     let mut gaps = Vec::new();
-    for (place, Block { page, language, code }) in blocks.iter().enumerate() {
+    for (place, Block { page, section, language, code }) in blocks.iter().enumerate() {
         if !COMPILED.contains(&&**language) && !NOT_CODE.contains(&&**language) {
             gaps.push(format!("{page}: no test compiles this block of {language}:\n{code}"));
         }
 
         let next = blocks.get(place + 1).filter(|next| next.page == *page);
         let has_counterpart = next.is_some_and(|next| next.language == "ts");
-        if language == "rust" && !has_counterpart && !ONLY_RUST.contains(&&**page) {
+        if language == "rust" && !has_counterpart && !ONLY_RUST.contains(&&**section) {
             gaps.push(format!("{page}: no block in TypeScript follows this one:\n{code}"));
         }
     }
@@ -91,7 +102,7 @@ fn each_example_is_in_both_languages_and_is_compiled() {
 
 #[test]
 fn a_missing_counterpart_and_an_unknown_language_are_found() {
-    let page = "```rust\na\n```\n```rust\nb\n```\n```ts\nb\n```\n```typescript\nc\n```\n";
+    let page = "# A\n```rust\na\n```\n```rust\nb\n```\n```ts\nb\n```\n```typescript\nc\n```\n";
     let expected = [
         "a.md: no block in TypeScript follows this one:\na\n",
         "a.md: no test compiles this block of typescript:\nc\n",

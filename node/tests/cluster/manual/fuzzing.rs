@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 
-use super::read;
+use super::section;
 use crate::harness::projects::{BUILD, new_project, target_dir};
 use crate::harness::{program_at, turn};
 
@@ -57,7 +57,7 @@ mod long {
     #[ignore = "long"]
     async fn a_bug_is_found_kept_as_a_test_and_mended() {
         let _turn = turn().await;
-        let guide = read("docs/modules/testing.md");
+        let guide = section("docs/modules/testing.md", "Searching for bugs");
         let mut blocks = guide.split("```").skip(1).step_by(2);
         assert_eq!(blocks.next(), Some("console\n$ balsa module new pantry && cd pantry\n"));
         let project = new_project("pantry").await;

@@ -4,7 +4,7 @@ mod long {
     use std::fs;
 
     use super::super::fuzzing::{edit, run};
-    use super::super::read;
+    use super::super::section;
     use crate::harness::projects::{new_project, target_dir};
     use crate::harness::{Cluster, File, Setup, turn, until};
 
@@ -24,10 +24,10 @@ mod long {
             async || cluster.status().await.archive.filter(|it| it.restorable_index > 0);
         until("the archive has a backup", has_backup).await;
 
-        let guide = read("docs/modules/testing.md").replace("/mnt/archive", &archive);
+        let guide = section("docs/modules/testing.md", "Which command broke this invariant?");
+        let guide = guide.replace("/mnt/archive", &archive);
         let guide = guide.replace(" target/", &format!(" {}/", target_dir().display()));
-        // Blocks of plain text show what the audit prints for other archives.
-        for block in guide.split("```").skip(1).step_by(2).filter(|it| !it.starts_with("text\n")) {
+        for block in guide.split("```").skip(1).step_by(2) {
             if let Some(diff) = block.strip_prefix("diff\n") {
                 edit(&project, diff);
                 until("the archive has the last call", async || {

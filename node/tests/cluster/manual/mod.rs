@@ -17,6 +17,17 @@ fn read(path: impl AsRef<Path>) -> String {
     fs::read_to_string(root().join(path)).unwrap()
 }
 
+/// The heading and the text of a page's introduction, and of each section with its subsections.
+fn sections(page: &str) -> impl Iterator<Item = (&str, &str)> {
+    page.split("\n## ").map(|section| section.split_once('\n').unwrap())
+}
+
+pub(crate) fn section(page: &str, heading: &str) -> String {
+    let text = read(page);
+    let found = sections(&text).find(|(it, _)| *it == heading);
+    found.unwrap_or_else(|| panic!("{page} has no section {heading:?}")).1.to_owned()
+}
+
 /// The files below a directory, without what tools have put there.
 fn files(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();

@@ -9,13 +9,14 @@ const path = (relative: string) => fileURLToPath(new URL(relative, import.meta.u
 
 test("09:00 in Berlin holds over daylight saving and outages", async () => {
   const page = readFileSync(path("../../../../docs/modules/timers.md"), "utf8");
+  const section = page.split("# Cron jobs in a time zone\n")[1]!;
   const project = await Project.create();
   symlinkSync(path("../../node_modules/@date-fns"), project.path("node_modules/@date-fns"));
   project.write(
     "src/digest.ts",
     `import { job } from "balsa-sdk";
     const sendDigest = () => console.log("digest at", new Date().toISOString());
-    ${/```ts\n(.*?)```/s.exec(page)![1]}`,
+    ${/```ts\n(.*?)```/s.exec(section)![1]}`,
   );
   project.edit("src/index.ts", "import *", 'import "./digest";\nimport *');
   await project.build();

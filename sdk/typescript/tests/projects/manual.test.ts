@@ -13,13 +13,17 @@ import { Project } from "./project.ts";
 const ROOT = resolve(import.meta.dirname, "../../../..");
 const read = (path: string) => readFileSync(resolve(ROOT, path), "utf8");
 
-/** These quote a module that has its own tests, or show clients. */
-const OTHER_PAGES = ["calls-and-effects.md", "money.md", "typescript-client.md"];
+/** This shows clients. */
+const OTHER_PAGE = "web-app.md";
+/** The first has a test of its own, and the second needs a package from npm. */
+const OTHER_SECTIONS = ["Money, dates and ids", "JavaScript in a module"];
 
 function blocks(language: string): string[] {
-  const names = readdirSync(`${ROOT}/docs/modules`).filter((name) => !OTHER_PAGES.includes(name));
-  const pages = [...names.map((name) => `docs/modules/${name}`), "docs/modules/live-queries.md"];
-  const fenced = pages.map(read).join("").split("```" + language + "\n");
+  const isGuide = (name: string) => name.endsWith(".md") && name !== OTHER_PAGE;
+  const pages = readdirSync(`${ROOT}/docs/modules`).filter(isGuide);
+  const sections = pages.flatMap((name) => read(`docs/modules/${name}`).split("\n## "));
+  const guides = sections.filter((section) => !OTHER_SECTIONS.includes(section.split("\n")[0]!));
+  const fenced = guides.join("\n").split("```" + language + "\n");
   return fenced.slice(1).map((rest) => rest.split("```")[0]!);
 }
 
