@@ -10,11 +10,20 @@ KIND = ROOT / "k8s/tests/kind"
 
 
 @pytest.mark.parametrize(
-    "page", ["README.md", "docs/operating/kubernetes.md", "docs/operating/kubernetes.md"]
+    ("page", "chapter"),
+    [
+        ("README.md", None),
+        ("docs/operating/kubernetes.md", "A cluster on kind, step by step"),
+        ("docs/operating/kubernetes.md", "Archives on Kubernetes"),
+    ],
 )
-def test_a_case_runs_each_section_that_has_commands(page):
+def test_a_case_runs_each_section_that_has_commands(page, chapter, tmp_path):
     cases = "".join(path.read_text() for path in [KIND / "cases", *KIND.glob("*.sh")])
-    sections = runpy.run_path(PAGE)["commands"](ROOT / page)
+    text = (ROOT / page).read_text()
+    if chapter:
+        text = text.split(f"\n## {chapter}\n")[1].split("\n## ")[0]
+    (tmp_path / "page.md").write_text(text)
+    sections = runpy.run_path(PAGE)["commands"](tmp_path / "page.md")
     assert sections
     # .ci/bare runs these, which include the tests themselves.
     sections.pop("Quick start", None)

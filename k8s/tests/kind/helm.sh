@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2153,SC2154 # k8s/tests/kind/cases sets these variables
 #
-# Cases of k8s/tests/kind/cases for the packaged Helm chart, as docs/operating/kubernetes.md describes.
+# Cases of k8s/tests/kind/cases for the packaged Helm chart, as the manual describes.
 
 # try_upgrade OPTIONS...: of the release $release. Helm's output is in $scratch/why.
 try_upgrade() {
@@ -135,10 +135,11 @@ change_modules() {
 # The manual's way for a module that no release can hold.
 change_large_module() {
     cp "$scratch/shop.toml" "$scratch/large.toml"
-    block docs/operating/kubernetes.md 'Large modules' yaml | sed '1d; s/^  //; s/"basket"/"booking"/' \
-        >>"$scratch/large.toml"
+    block docs/operating/kubernetes.md 'Large modules' yaml |
+        sed '1d; s/^  //; s/"basket"/"booking"/' >>"$scratch/large.toml"
     upgrade --set-file "config=$scratch/large.toml"
-    block docs/operating/kubernetes.md 'Large modules' sh | sed 's/ balsa-/ shop-balsa-/' >"$scratch/steps"
+    block docs/operating/kubernetes.md 'Large modules' sh |
+        sed 's/ balsa-/ shop-balsa-/' >"$scratch/steps"
     build_booking
     for version in first next; do
         zstd -19 <"$CHECKOUT/basket.wasm" >"$scratch/basket.wasm.zst"

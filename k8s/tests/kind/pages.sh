@@ -49,12 +49,12 @@ apply_modules() {
     add_gives Basket apples 11
 }
 apply_basket() {
-    deliver_basket || fail_with "$scratch/log" "the commands of 'Change a module' fail"
+    deliver_basket || fail_with "$scratch/log" "the manual's commands for a module fail"
     all_serve "$CHECKOUT/basket.wasm"
 }
 # With the overlay that the page names for kind.
 deliver_basket() {
-    block docs/operating/kubernetes.md 'Change a module' sh |
+    block docs/operating/kubernetes.md 'Deploy or change a module' sh |
         sed 's|-k k8s/base|-k target/kind|' >"$scratch/steps"
     (cd "$CHECKOUT" && promptly limited sh -e "$scratch/steps") >"$scratch/log" 2>&1
 }
@@ -137,7 +137,7 @@ case_steps() {
     eventually "balsa-0 returns" replaced balsa-0 "$uid"
     page docs/operating/kubernetes.md '5. Stop a machine'
     healthy 3
-    page docs/operating/kubernetes.md '6. Turn on TLS'
+    page docs/operating/kubernetes.md '6. Check TLS'
     update_files
     client_is_ready
     eventually "the client gets the value" quietly client balsa get a
