@@ -33,9 +33,12 @@ def until(condition):
         assert condition()
 
 
-def commands(page):
-    """The shell commands of a document, by their headings."""
-    parts = re.split(r"^##+ (.*)\n", (ROOT / page).read_text(), flags=re.M)
+def commands(page, below=None):
+    """The shell commands of a document, or of its section `below`, by their headings."""
+    document = (ROOT / page).read_text()
+    if below:
+        document = document.split(f"\n## {below}\n")[1].split("\n## ")[0]
+    parts = re.split(r"^##+ (.*)\n", document, flags=re.M)
     return {
         heading: "".join(re.findall(r"^```sh\n(.*?)^```", text, flags=re.M | re.S))
         for heading, text in zip(parts[1::2], parts[2::2], strict=True)

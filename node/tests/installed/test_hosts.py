@@ -195,7 +195,7 @@ def test_the_page_for_three_hosts_works(host, boot, binary, basket, tmp_path):
         node.sh(f"mkdir .ssh; echo '{key}' >.ssh/authorized_keys")
         host.sh(f"ssh -o StrictHostKeyChecking=accept-new {node.name} true")
 
-    page = commands("docs/operating/hosts.md")
+    page = commands("docs/operating/hosts.md", below="Deploy on three hosts")
     upgrade = page.pop("Upgrade")
     print(host.sh("".join(page.values()) + "declare -p hosts ${!BALSA_@} >session"))
 
