@@ -16,7 +16,7 @@ use crate::fixtures::load::Load;
 use crate::fixtures::operator::push;
 use crate::harness::{Act, Cluster, File, Node, Ran, Setup, Target, program_at, run, until};
 
-const PAGE: &str = include_str!("../../../../docs/operating/access.md");
+const PAGE: &str = include_str!("../../../../docs/operating/security.md");
 const ADDRESS: &str = "ann@example.com";
 const SHORT_LOG: &str = "keep_log_bytes = \"0 B\"\nsnapshot_log_bytes = \"1 MiB\"\n";
 const CHECK: &str = "rm -f check.backup && balsa backup check.backup >/dev/null && \
