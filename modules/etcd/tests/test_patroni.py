@@ -84,7 +84,7 @@ class Patroni(Program):
 
 
 def test_patroni_logs_in_and_does_so_again_when_its_token_ends(start, home, tmp_path):
-    manual = (ROOT / "docs/operating/etcd.md").read_text()
+    manual = (ROOT / "docs/operating/etcd.md").read_text().split("### Add a user\n")[1]
     rules = re.search("```toml(.*?)```", manual, re.DOTALL)[1]
     rights = re.search("`(config.rights.*?)`", manual)[1]
     store, old, new = start(Balsa), user("ann", "secret"), user("ann", "secret")
