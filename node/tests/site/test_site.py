@@ -27,7 +27,7 @@ def search(browser, word):
         ("quorum", "docs/start/guarantees.html"),
         ("backpressure", "docs/reference/limits.html"),
         ("cron", "docs/modules/timers.html"),
-        ("PITR", "docs/operating/backups.html"),
+        ("PITR", "docs/operating/recovery.html"),
     ],
 )
 def test_the_first_result_explains_the_word(browser, site, word, page):
