@@ -17,8 +17,8 @@ mod long {
         let wasm = fs::read(target_dir().join("wasm32-wasip1/release/hall.wasm")).unwrap();
         let files = [File { name: "hall", wasm: &wasm, allow_breaking: false }];
         let archive = project.join("archive").display().to_string();
-        let section = format!("[archive]\nurl = '{archive}'\n");
-        let setup = Setup { modules: Some(&files), security: &section, ..Setup::default() };
+        let settings = format!("[archive]\nurl = '{archive}'\n");
+        let setup = Setup { modules: Some(&files), security: &settings, ..Setup::default() };
         let cluster = Cluster::start_in(turn, setup).await;
         let has_backup =
             async || cluster.status().await.archive.filter(|it| it.restorable_index > 0);
