@@ -38,7 +38,7 @@ groups:
           severity: critical
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} does not answer
-          description: Prometheus has received no metrics from it for two minutes. With three nodes, one more failure stops all commands.
+          description: Prometheus has received no metrics from the node for two minutes.
           runbook: docs/reference/alerts.md#balsanodedown
 
       # If any node reaches the peer, the network is at fault, not the peer.
@@ -49,7 +49,7 @@ groups:
           severity: critical
         annotations:
           summary: Balsa node {{ $labels.peer }} in job {{ $labels.job }} is unreachable
-          description: No other node has heard from it for two minutes.
+          description: No other node has heard from the node for two minutes.
           runbook: docs/reference/alerts.md#balsanodelost
 
       - alert: BalsaNodeNotReady
@@ -59,7 +59,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} is not ready
-          description: It runs, but has not been ready for clients for five minutes. balsa_ready_check and /readyz?verbose show why.
+          description: The node runs, but has not been ready for clients for five minutes.
           runbook: docs/reference/alerts.md#balsanodenotready
 
       # Counted by the leader. Clusters of one or two nodes are excluded: they can never lose one.
@@ -73,7 +73,7 @@ groups:
           severity: critical
         annotations:
           summary: Balsa in job {{ $labels.job }} cannot lose another node
-          description: Only a bare majority of the voters is reachable, or less. One more failure stops all commands.
+          description: At most a bare majority of the voters is reachable. One more failure stops all commands.
           runbook: docs/reference/alerts.md#balsafewvoters
 
       - alert: BalsaShrunk
@@ -83,7 +83,7 @@ groups:
           severity: critical
         annotations:
           summary: Balsa in job {{ $labels.job }} has shrunk, and survives no failure
-          description: It had three voters or more, and has one or two now. Check cluster.replicas.
+          description: The cluster had three voters or more, and has one or two now.
           runbook: docs/reference/alerts.md#balsashrunk
 
       - alert: BalsaFenced
@@ -92,7 +92,7 @@ groups:
           severity: critical
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} has fenced itself
-          description: Its state differs from the majority's, because of its disk, its memory or a bug in Balsa. It serves nothing.
+          description: The node's state differs from the majority's, because of its disk, its memory or a bug. It serves nothing.
           runbook: docs/reference/alerts.md#balsafenced
 
       # Beside a working majority, the wait ends within seconds.
@@ -103,7 +103,7 @@ groups:
           severity: critical
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} waits on a restored volume
-          description: Its data may lack writes, so it does not vote or serve. If no majority can return, run balsa recover --all.
+          description: The node's data was restored or is outdated, and may lack writes. The node does not vote or serve.
           runbook: docs/reference/alerts.md#balsarestored
 
       - alert: BalsaRestoreNoticed
@@ -112,7 +112,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} has started on a copy of its data
-          description: Its volume was restored or copied within the last day. balsa status says what the node has done about it.
+          description: The node has started on a restored or copied volume within the last day.
           runbook: docs/reference/alerts.md#balsarestorenoticed
 
       # Healing often takes less than a scrape interval. For a day after it, more damage stops the node.
@@ -122,7 +122,7 @@ groups:
           severity: warning
         annotations:
           summary: The state of Balsa node {{ $labels.instance }} in job {{ $labels.job }} was damaged
-          description: It is healing, or has healed within the last day. Its disk or its memory may be failing.
+          description: The node is repairing corrupt data, or has done so within the last day.
           runbook: docs/reference/alerts.md#balsastatedamaged
 
       - alert: BalsaScrubStalled
@@ -132,7 +132,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} does not verify its state
-          description: Its scrub has read nothing for an hour, so damage may go unnoticed.
+          description: The scrub has verified nothing for an hour, so corruption may go unnoticed.
           runbook: docs/reference/alerts.md#balsascrubstalled
 
       - alert: BalsaStatesDiffer
@@ -141,7 +141,7 @@ groups:
           severity: critical
         annotations:
           summary: The states of the Balsa nodes in job {{ $labels.job }} differ
-          description: None of the states has a majority, so the right one is unknown. No command is accepted.
+          description: The nodes' states differ, and none has a majority. Commands are rejected.
           runbook: docs/reference/alerts.md#balsastatesdiffer
 
       - alert: BalsaLag
@@ -151,7 +151,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} is behind
-          description: It has not applied entries that were committed {{ $value | humanizeDuration }} ago. Its queries wait.
+          description: The node applies entries more than five seconds late, so its queries wait. The lag is {{ $value | humanizeDuration }}.
           runbook: docs/reference/alerts.md#balsalag
 
       # A lag that shrinks is a follower that is catching up.
@@ -162,7 +162,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa node {{ $labels.peer }} in job {{ $labels.job }} does not catch up with the log
-          description: "{{ $value }} entries of the leader's log are not on its disk, and the number is not falling."
+          description: The node lacks many entries of the leader's log, and is not catching up. It lacks {{ $value }}.
           runbook: docs/reference/alerts.md#balsafollowerbehind
 
       # Each command waits for at least two syncs.
@@ -173,7 +173,7 @@ groups:
           severity: warning
         annotations:
           summary: The disk of Balsa node {{ $labels.instance }} in job {{ $labels.job }} is slow
-          description: One in a hundred syncs of its log takes {{ $value | humanizeDuration }} or more.
+          description: One in a hundred syncs of the log takes over 100 ms. Those take {{ $value | humanizeDuration }} or more.
           runbook: docs/reference/alerts.md#balsaslowdisk
 
       - alert: BalsaDiskStalled
@@ -182,7 +182,7 @@ groups:
           severity: critical
         annotations:
           summary: The disk of Balsa node {{ $labels.instance }} in job {{ $labels.job }} does not answer
-          description: An operation on it has been waiting for {{ $value | humanizeDuration }}.
+          description: An operation on the node's disk does not end. It has been waiting for {{ $value | humanizeDuration }}.
           runbook: docs/reference/alerts.md#balsadiskstalled
 
       - alert: BalsaDiskFull
@@ -192,7 +192,7 @@ groups:
           severity: critical
         annotations:
           summary: The volume of Balsa node {{ $labels.instance }} in job {{ $labels.job }} is full
-          description: Less than storage.reserve_bytes is free. Commands that enlarge the state are refused.
+          description: Less than storage.reserve_bytes is free, so all nodes reject commands that add data.
           runbook: docs/reference/alerts.md#balsadiskfull
 
       # The log grows and is trimmed continuously, hence six hours. It needs up to 1.5 GiB, and a
@@ -209,7 +209,7 @@ groups:
           severity: warning
         annotations:
           summary: The volume of Balsa node {{ $labels.instance }} in job {{ $labels.job }} fills up
-          description: Less than a tenth is free, or it will be full within a day at the rate of the last six hours.
+          description: Less than a tenth of the volume is free, or it will be full within a day.
           runbook: docs/reference/alerts.md#balsadiskfilling
 
       - alert: BalsaFileProblem
@@ -219,7 +219,7 @@ groups:
           severity: warning
         annotations:
           summary: A file of Balsa node {{ $labels.instance }} in job {{ $labels.job }} is wrong
-          description: A revocation may have no effect, and the node may not start again. balsa status shows what is wrong.
+          description: A file of the node is wrong, or a TLS mode is not in force. A revocation may have no effect, and the node may not start again.
           runbook: docs/reference/alerts.md#balsafileproblem
 
       - alert: BalsaFilesDiffer
@@ -229,7 +229,7 @@ groups:
           severity: warning
         annotations:
           summary: The files of Balsa node {{ $labels.instance }} in job {{ $labels.job }} differ from the majority's
-          description: Its modules, limits or access rules have no effect.
+          description: The node's modules, limits or access rules are not those of a majority, so they have no effect.
           runbook: docs/reference/alerts.md#balsafilesdiffer
 
       - alert: BalsaOpen
@@ -239,7 +239,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa in job {{ $labels.job }} has no access rules
-          description: Anyone who can reach its client port may call all modules.
+          description: Anyone who can reach the client port may call all modules.
           runbook: docs/reference/alerts.md#balsaopen
 
       - alert: BalsaPeersOpen
@@ -249,7 +249,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa in job {{ $labels.job }} does not require TLS between its nodes
-          description: Whoever reaches a peer port can read, change and destroy all data. Require TLS there.
+          description: Whoever reaches a peer port can read, change and destroy all data.
           runbook: docs/reference/alerts.md#balsapeersopen
 
       - alert: BalsaIssuerFailing
@@ -259,7 +259,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} cannot get the keys of {{ $labels.issuer }}
-          description: New keys are not known, and the last ones expire. balsa status shows why, and when.
+          description: The node cannot get the signing keys of an identity provider, so it rejects tokens with a new key.
           runbook: docs/reference/alerts.md#balsaissuerfailing
 
       - alert: BalsaModuleRefused
@@ -269,7 +269,7 @@ groups:
           severity: warning
         annotations:
           summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} was refused
-          description: The files name it, but {{ $labels.by }} refused it. The active module stays. balsa status shows why.
+          description: A version in the files was rejected, so the previous version stays active. It was rejected by {{ $labels.by }}.
           runbook: docs/reference/alerts.md#balsamodulerefused
 
       # The hash of the built-in module is `embedded`, which never equals that of the active one.
@@ -282,7 +282,7 @@ groups:
           severity: warning
         annotations:
           summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} is not the desired one
-          description: The files of node {{ $labels.instance }} have {{ $labels.hash }}, and may differ from the majority's.
+          description: A node's files have another version than the active one. Node {{ $labels.instance }} has {{ $labels.hash }}.
           runbook: docs/reference/alerts.md#balsamodulenotactive
 
       - alert: BalsaModuleStalled
@@ -292,7 +292,7 @@ groups:
           severity: warning
         annotations:
           summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} has stalled
-          description: A task of the kind {{ $labels.task }} keeps failing, or is overdue. balsa module list shows why.
+          description: A background task, timer or alarm keeps failing, or is more than a minute late. Its kind is {{ $labels.task }}.
           runbook: docs/reference/alerts.md#balsamodulestalled
 
       - alert: BalsaEffectsLate
@@ -304,7 +304,7 @@ groups:
           severity: warning
         annotations:
           summary: Effects of Balsa in job {{ $labels.job }} wait for target {{ $labels.target }}
-          description: One has had no answer for more than five minutes. balsa effects list shows why.
+          description: An effect has had no response for more than five minutes.
           runbook: docs/reference/alerts.md#balsaeffectslate
 
       - alert: BalsaEffectsHeld
@@ -314,7 +314,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa in job {{ $labels.job }} holds effects of target {{ $labels.target }}
-          description: Their handlers cannot run, or they may have been sent before a restore. balsa effects list shows why.
+          description: A handler cannot take a target's response, or effects await approval after a restore.
           runbook: docs/reference/alerts.md#balsaeffectsheld
 
       - alert: BalsaEffectsFailed
@@ -324,7 +324,7 @@ groups:
           severity: warning
         annotations:
           summary: Effects of Balsa in job {{ $labels.job }} for target {{ $labels.target }} have failed
-          description: They stay until an operator retries or drops them. balsa effects list --state {{ $labels.state }} shows why.
+          description: Effects have failed, and stay until an operator retries or drops them. See balsa effects list --state {{ $labels.state }}.
           runbook: docs/reference/alerts.md#balsaeffectsfailed
 
       - alert: BalsaEffectsPaused
@@ -334,7 +334,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa in job {{ $labels.job }} sends no effects
-          description: An operator, a restore or a recovery has paused them, until balsa effects resume.
+          description: An operator, a restore or a recovery has paused all effects.
           runbook: docs/reference/alerts.md#balsaeffectspaused
 
       - alert: BalsaOutboxFull
@@ -344,7 +344,7 @@ groups:
           severity: critical
         annotations:
           summary: The outbox of Balsa in job {{ $labels.job }} for target {{ $labels.target }} is nearly full
-          description: When it is full, commands that send to this target are refused.
+          description: A target's outbox is over 80 % full. At 100 %, commands that send to this target are rejected.
           runbook: docs/reference/alerts.md#balsaoutboxfull
 
       - alert: BalsaClockOff
@@ -354,7 +354,7 @@ groups:
           severity: warning
         annotations:
           summary: The clock of Balsa node {{ $labels.instance }} in job {{ $labels.job }} is wrong
-          description: It differs from the other nodes' clocks. Above five seconds, the node leads only if no other can.
+          description: The node's clock differs from the others'. Above five seconds, the node leads only if no other can.
           runbook: docs/reference/alerts.md#balsaclockoff
 
       - alert: BalsaLogTimeAhead
@@ -364,7 +364,7 @@ groups:
           severity: warning
         annotations:
           summary: Log time of Balsa in job {{ $labels.job }} is ahead
-          description: It is {{ $value | humanizeDuration }} ahead of real time, so jobs run early.
+          description: Log time is over a minute ahead of Prometheus' clock, so jobs and timers run early. It is {{ $value | humanizeDuration }} ahead.
           runbook: docs/reference/alerts.md#balsalogtimeahead
 
       # Each election counts twice: the old leader is lost, the new one is known.
@@ -384,7 +384,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} has too many pending {{ $labels.queue }}
-          description: "{{ $value | humanizePercentage }} of the limit is in use. At the limit, calls wait or are refused."
+          description: A queue of the node is over 80 % full. At its limit, calls wait or are rejected. It is at {{ $value | humanizePercentage }}.
           runbook: docs/reference/alerts.md#balsaoverloaded
 
       - alert: BalsaStreamsRefused
@@ -393,7 +393,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} refuses new streams
-          description: It has no room for further pages or watchers. Open streams go on.
+          description: The node has no room for further streams. Open streams go on, and clients try other nodes.
           runbook: docs/reference/alerts.md#balsastreamsrefused
 
       # Without the codes that modules return.
@@ -409,7 +409,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value | humanizePercentage }} of the commands of Balsa in job {{ $labels.job }} fail"
-          description: These are errors of the nodes and traps of modules. balsa_commands_total shows method and code.
+          description: Over 5 % of the commands fail with an error of a node or a trap. Rate limits do not count.
           runbook: docs/reference/alerts.md#balsacallsfail
 
       - alert: BalsaQuotaFilling
@@ -419,7 +419,7 @@ groups:
           severity: warning
         annotations:
           summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} has nearly reached its quota
-          description: "{{ $value | humanizePercentage }} of max_bytes is in use. At the quota, commands that add data are refused."
+          description: The module uses 80 % of its quota or more. At the quota, commands that add data are rejected. It uses {{ $value | humanizePercentage }}.
           runbook: docs/reference/alerts.md#balsaquotafilling
 
       - alert: BalsaModuleWarns
@@ -429,7 +429,7 @@ groups:
           severity: warning
         annotations:
           summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} reports a problem
-          description: The module's own probe fails. balsa status shows why.
+          description: The module's own probe fails.
           runbook: docs/reference/alerts.md#balsamodulewarns
 
       - alert: BalsaKeysFull
@@ -439,7 +439,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa in job {{ $labels.job }} has nearly reached its limit of idempotency keys
-          description: "{{ $value | humanizePercentage }} of the limit is in use. Commands with keys are slower, or are refused."
+          description: Idempotency keys use over 80 % of their limit, so commands with keys are slower or rejected. They use {{ $value | humanizePercentage }}.
           runbook: docs/reference/alerts.md#balsakeysfull
 
       # A full room is no cause for an alert: old keys stay until their room is needed.
@@ -450,7 +450,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa in job {{ $labels.job }} is running out of room for idempotency keys that are no UUIDv7
-          description: At the recent rate, such keys are rejected in {{ $value | humanizeDuration }} for the busiest callers.
+          description: Within 12 hours, the busiest callers will get KEYS_FULL for idempotency keys that are no UUIDv7. At the recent rate, that begins in {{ $value | humanizeDuration }}.
           runbook: docs/reference/alerts.md#balsaopaquekeysfull
 
       # The number of sequences is no cause for an alert: idle ones stay until room is needed.
@@ -461,7 +461,7 @@ groups:
           severity: warning
         annotations:
           summary: Clients of Balsa in job {{ $labels.job }} get no sequences
-          description: "Cause: {{ $labels.cause }}. After two minutes offline, such a client cannot learn the outcome of its command."
+          description: Some clients get no client session. Their commands run, but after two minutes offline they cannot learn the outcome. The cause is {{ $labels.cause }}.
           runbook: docs/reference/alerts.md#balsasequencesrefused
 
       # In the last fifth of its validity, from 14 to 90 days. cert-manager renews certificates
@@ -475,7 +475,7 @@ groups:
           severity: warning
         annotations:
           summary: Certificate of Balsa node {{ $labels.instance }} in job {{ $labels.job }} expires soon
-          description: "Time left: {{ $value | humanizeDuration }}. Then other nodes and clients refuse to connect."
+          description: A certificate expires soon. Then other nodes and clients cannot connect, and a node that requires TLS does not start. It expires in {{ $value | humanizeDuration }}.
           runbook: docs/reference/alerts.md#balsacertificateexpires
 
       # All nodes with [archive] report this time, so it also ages if none of them archives. The
@@ -487,7 +487,7 @@ groups:
           severity: critical
         annotations:
           summary: The archive of Balsa in job {{ $labels.job }} lacks the last minutes
-          description: A restore would lose the recent commands. balsa status shows since when, and why.
+          description: The archive lacks at least the last five minutes, which a restore would lose.
           runbook: docs/reference/alerts.md#balsaarchivestale
 
       - alert: BalsaArchiveFailing
@@ -497,7 +497,7 @@ groups:
           severity: warning
         annotations:
           summary: Archiving of Balsa in job {{ $labels.job }} keeps failing
-          description: Files are not written or not deleted, or the nodes do not share the directory. balsa status shows the error.
+          description: Files of the archive are not written or not deleted, or the nodes do not share its directory.
           runbook: docs/reference/alerts.md#balsaarchivefailing
 
       - alert: BalsaArchiveGap
@@ -506,7 +506,7 @@ groups:
           severity: warning
         annotations:
           summary: The archive of Balsa in job {{ $labels.job }} has a gap
-          description: Some past times cannot be restored. balsa status shows the cause.
+          description: Some past times cannot be restored from the archive. The alert ends after a day.
           runbook: docs/reference/alerts.md#balsaarchivegap
 
       - alert: BalsaPanics
@@ -515,7 +515,7 @@ groups:
           severity: warning
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} has met a bug
-          description: A panic has ended a call or a connection. The node's log has the details.
+          description: A bug in Balsa has ended a call or a connection. The node goes on.
           runbook: docs/reference/alerts.md#balsapanics
 
       - alert: BalsaRestarts
@@ -524,5 +524,5 @@ groups:
           severity: warning
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} restarts repeatedly
-          description: It restarted more than twice in half an hour. The last lines of its log before each start show why.
+          description: The node has restarted more than twice in half an hour.
           runbook: docs/reference/alerts.md#balsarestarts

@@ -4,9 +4,11 @@ node/tests/cluster/monitoring/metrics.rs compares the names of metrics and label
 """
 
 import json
+import os
 import re
 import shutil
 import subprocess
+import textwrap
 
 import pytest
 import yaml
@@ -112,9 +114,23 @@ def test_an_alert_has_a_severity_and_texts(alert):
     assert annotations["runbook"] == f"docs/reference/alerts.md#{alert['alert'].lower()}"
 
 
-def test_alerts_md_describes_all_alerts_in_order():
-    text = (ROOT / "docs/reference/alerts.md").read_text()
-    assert re.findall(r"^## (Balsa\w+)$", text, re.MULTILINE) == list(ALERTS)
+def test_the_page_of_alerts_is_current():
+    """Generates all but the remedies, which follow the first paragraph of each section."""
+    page = ROOT / "docs/reference/alerts.md"
+    current, *sections = page.read_text().split("\n## ")
+    remedies = {name: rest for name, _, *rest in (each.split("\n\n") for each in sections)}
+
+    for name, alert in ALERTS.items():
+        assert remedies.get(name), f"add a section ## {name}, with any paragraph and the remedy"
+        sentences = re.split(r"(?<=\.) ", alert["annotations"]["description"])
+        meaning = " ".join(sentence for sentence in sentences if "{{" not in sentence)
+        assert meaning, f"the description of {name} needs a sentence without a template"
+        opening = textwrap.fill(f"**{alert['labels']['severity'].title()}.** {meaning}", 100)
+        current += "\n\n".join([f"\n## {name}", opening, *remedies[name]])
+
+    if "BALSA_UPDATE_DOCS" in os.environ:
+        page.write_text(current)
+    assert page.read_text() == current, "run with BALSA_UPDATE_DOCS=1 to renew the page"
 
 
 def test_the_queries_of_the_dashboard_are_valid(write):

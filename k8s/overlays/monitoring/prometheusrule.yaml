@@ -1,4 +1,5 @@
 # Alerts for each namespace, which has one cluster. docs/reference/alerts.md describes what to do.
+# That page shows each severity and description, without the sentences that have a template.
 #
 # `critical`: writes are refused or will be after one more failure, or data is at risk. `warning`:
 # look at it the same day.
@@ -46,7 +47,7 @@ spec:
             severity: critical
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} does not answer
-            description: Prometheus has received no metrics from it for two minutes. With three nodes, one more failure stops all commands.
+            description: Prometheus has received no metrics from the node for two minutes.
             runbook: docs/reference/alerts.md#balsanodedown
 
         # If any node reaches the peer, the network is at fault, not the peer.
@@ -57,7 +58,7 @@ spec:
             severity: critical
           annotations:
             summary: Balsa node {{ $labels.peer }} in {{ $labels.namespace }} is unreachable
-            description: No other node has heard from it for two minutes.
+            description: No other node has heard from the node for two minutes.
             runbook: docs/reference/alerts.md#balsanodelost
 
         - alert: BalsaNodeNotReady
@@ -67,7 +68,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is not ready
-            description: It runs, but has not been ready for clients for five minutes. balsa_ready_check and /readyz?verbose show why.
+            description: The node runs, but has not been ready for clients for five minutes.
             runbook: docs/reference/alerts.md#balsanodenotready
 
         # Counted by the leader. Clusters of one or two nodes are excluded: they can never lose one.
@@ -81,7 +82,7 @@ spec:
             severity: critical
           annotations:
             summary: Balsa in {{ $labels.namespace }} cannot lose another node
-            description: Only a bare majority of the voters is reachable, or less. One more failure stops all commands.
+            description: At most a bare majority of the voters is reachable. One more failure stops all commands.
             runbook: docs/reference/alerts.md#balsafewvoters
 
         - alert: BalsaShrunk
@@ -91,7 +92,7 @@ spec:
             severity: critical
           annotations:
             summary: Balsa in {{ $labels.namespace }} has shrunk, and survives no failure
-            description: It had three voters or more, and has one or two now. Check cluster.replicas.
+            description: The cluster had three voters or more, and has one or two now.
             runbook: docs/reference/alerts.md#balsashrunk
 
         - alert: BalsaFenced
@@ -100,7 +101,7 @@ spec:
             severity: critical
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} has fenced itself
-            description: Its state differs from the majority's, because of its disk, its memory or a bug in Balsa. It serves nothing.
+            description: The node's state differs from the majority's, because of its disk, its memory or a bug. It serves nothing.
             runbook: docs/reference/alerts.md#balsafenced
 
         # Beside a working majority, the wait ends within seconds.
@@ -111,7 +112,7 @@ spec:
             severity: critical
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} waits on a restored volume
-            description: Its data may lack writes, so it does not vote or serve. If no majority can return, run balsa recover --all.
+            description: The node's data was restored or is outdated, and may lack writes. The node does not vote or serve.
             runbook: docs/reference/alerts.md#balsarestored
 
         - alert: BalsaRestoreNoticed
@@ -120,7 +121,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} has started on a copy of its data
-            description: Its volume was restored or copied within the last day. balsa status says what the node has done about it.
+            description: The node has started on a restored or copied volume within the last day.
             runbook: docs/reference/alerts.md#balsarestorenoticed
 
         # Healing often takes less than a scrape interval. For a day after it, more damage stops the node.
@@ -130,7 +131,7 @@ spec:
             severity: warning
           annotations:
             summary: The state of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} was damaged
-            description: It is healing, or has healed within the last day. Its disk or its memory may be failing.
+            description: The node is repairing corrupt data, or has done so within the last day.
             runbook: docs/reference/alerts.md#balsastatedamaged
 
         - alert: BalsaScrubStalled
@@ -140,7 +141,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} does not verify its state
-            description: Its scrub has read nothing for an hour, so damage may go unnoticed.
+            description: The scrub has verified nothing for an hour, so corruption may go unnoticed.
             runbook: docs/reference/alerts.md#balsascrubstalled
 
         - alert: BalsaStatesDiffer
@@ -149,7 +150,7 @@ spec:
             severity: critical
           annotations:
             summary: The states of the Balsa nodes in {{ $labels.namespace }} differ
-            description: None of the states has a majority, so the right one is unknown. No command is accepted.
+            description: The nodes' states differ, and none has a majority. Commands are rejected.
             runbook: docs/reference/alerts.md#balsastatesdiffer
 
         - alert: BalsaLag
@@ -159,7 +160,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is behind
-            description: It has not applied entries that were committed {{ $value | humanizeDuration }} ago. Its queries wait.
+            description: The node applies entries more than five seconds late, so its queries wait. The lag is {{ $value | humanizeDuration }}.
             runbook: docs/reference/alerts.md#balsalag
 
         # A lag that shrinks is a follower that is catching up.
@@ -170,7 +171,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa node {{ $labels.peer }} in {{ $labels.namespace }} does not catch up with the log
-            description: "{{ $value }} entries of the leader's log are not on its disk, and the number is not falling."
+            description: The node lacks many entries of the leader's log, and is not catching up. It lacks {{ $value }}.
             runbook: docs/reference/alerts.md#balsafollowerbehind
 
         # Each command waits for at least two syncs.
@@ -181,7 +182,7 @@ spec:
             severity: warning
           annotations:
             summary: The disk of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is slow
-            description: One in a hundred syncs of its log takes {{ $value | humanizeDuration }} or more.
+            description: One in a hundred syncs of the log takes over 100 ms. Those take {{ $value | humanizeDuration }} or more.
             runbook: docs/reference/alerts.md#balsaslowdisk
 
         - alert: BalsaDiskStalled
@@ -190,7 +191,7 @@ spec:
             severity: critical
           annotations:
             summary: The disk of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} does not answer
-            description: An operation on it has been waiting for {{ $value | humanizeDuration }}.
+            description: An operation on the node's disk does not end. It has been waiting for {{ $value | humanizeDuration }}.
             runbook: docs/reference/alerts.md#balsadiskstalled
 
         - alert: BalsaDiskFull
@@ -200,7 +201,7 @@ spec:
             severity: critical
           annotations:
             summary: The volume of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is full
-            description: Less than storage.reserve_bytes is free. Commands that enlarge the state are refused.
+            description: Less than storage.reserve_bytes is free, so all nodes reject commands that add data.
             runbook: docs/reference/alerts.md#balsadiskfull
 
         # The log grows and is trimmed continuously, hence six hours. It needs up to 1.5 GiB, and a
@@ -217,7 +218,7 @@ spec:
             severity: warning
           annotations:
             summary: The volume of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} fills up
-            description: Less than a tenth is free, or it will be full within a day at the rate of the last six hours.
+            description: Less than a tenth of the volume is free, or it will be full within a day.
             runbook: docs/reference/alerts.md#balsadiskfilling
 
         - alert: BalsaFileProblem
@@ -227,7 +228,7 @@ spec:
             severity: warning
           annotations:
             summary: A file of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is wrong
-            description: A revocation may have no effect, and the node may not start again. balsa status shows what is wrong.
+            description: A file of the node is wrong, or a TLS mode is not in force. A revocation may have no effect, and the node may not start again.
             runbook: docs/reference/alerts.md#balsafileproblem
 
         # The kubelet takes up to two minutes to update a pod.
@@ -238,7 +239,7 @@ spec:
             severity: warning
           annotations:
             summary: The files of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} differ from the majority's
-            description: Its modules, limits or access rules have no effect.
+            description: The node's modules, limits or access rules are not those of a majority, so they have no effect.
             runbook: docs/reference/alerts.md#balsafilesdiffer
 
         - alert: BalsaOpen
@@ -248,7 +249,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa in {{ $labels.namespace }} has no access rules
-            description: Anyone who can reach its client port may call all modules.
+            description: Anyone who can reach the client port may call all modules.
             runbook: docs/reference/alerts.md#balsaopen
 
         - alert: BalsaPeersOpen
@@ -258,7 +259,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa in {{ $labels.namespace }} does not require TLS between its nodes
-            description: Whoever reaches a peer port can read, change and destroy all data. Require TLS there.
+            description: Whoever reaches a peer port can read, change and destroy all data.
             runbook: docs/reference/alerts.md#balsapeersopen
 
         - alert: BalsaIssuerFailing
@@ -268,7 +269,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} cannot get the keys of {{ $labels.issuer }}
-            description: New keys are not known, and the last ones expire. balsa status shows why, and when.
+            description: The node cannot get the signing keys of an identity provider, so it rejects tokens with a new key.
             runbook: docs/reference/alerts.md#balsaissuerfailing
 
         - alert: BalsaModuleRefused
@@ -278,7 +279,7 @@ spec:
             severity: warning
           annotations:
             summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} was refused
-            description: The files name it, but {{ $labels.by }} refused it. The active module stays. balsa status shows why.
+            description: A version in the files was rejected, so the previous version stays active. It was rejected by {{ $labels.by }}.
             runbook: docs/reference/alerts.md#balsamodulerefused
 
         # The hash of the built-in module is `embedded`, which never equals that of the active one.
@@ -291,7 +292,7 @@ spec:
             severity: warning
           annotations:
             summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} is not the desired one
-            description: The files of node {{ $labels.pod }} have {{ $labels.hash }}, and may differ from the majority's.
+            description: A node's files have another version than the active one. Node {{ $labels.pod }} has {{ $labels.hash }}.
             runbook: docs/reference/alerts.md#balsamodulenotactive
 
         - alert: BalsaModuleStalled
@@ -301,7 +302,7 @@ spec:
             severity: warning
           annotations:
             summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} has stalled
-            description: A task of the kind {{ $labels.task }} keeps failing, or is overdue. balsa module list shows why.
+            description: A background task, timer or alarm keeps failing, or is more than a minute late. Its kind is {{ $labels.task }}.
             runbook: docs/reference/alerts.md#balsamodulestalled
 
         - alert: BalsaEffectsLate
@@ -313,7 +314,7 @@ spec:
             severity: warning
           annotations:
             summary: Effects of Balsa in {{ $labels.namespace }} wait for target {{ $labels.target }}
-            description: One has had no answer for more than five minutes. balsa effects list shows why.
+            description: An effect has had no response for more than five minutes.
             runbook: docs/reference/alerts.md#balsaeffectslate
 
         - alert: BalsaEffectsHeld
@@ -323,7 +324,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa in {{ $labels.namespace }} holds effects of target {{ $labels.target }}
-            description: Their handlers cannot run, or they may have been sent before a restore. balsa effects list shows why.
+            description: A handler cannot take a target's response, or effects await approval after a restore.
             runbook: docs/reference/alerts.md#balsaeffectsheld
 
         - alert: BalsaEffectsFailed
@@ -333,7 +334,7 @@ spec:
             severity: warning
           annotations:
             summary: Effects of Balsa in {{ $labels.namespace }} for target {{ $labels.target }} have failed
-            description: They stay until an operator retries or drops them. balsa effects list --state {{ $labels.state }} shows why.
+            description: Effects have failed, and stay until an operator retries or drops them. See balsa effects list --state {{ $labels.state }}.
             runbook: docs/reference/alerts.md#balsaeffectsfailed
 
         - alert: BalsaEffectsPaused
@@ -343,7 +344,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa in {{ $labels.namespace }} sends no effects
-            description: An operator, a restore or a recovery has paused them, until balsa effects resume.
+            description: An operator, a restore or a recovery has paused all effects.
             runbook: docs/reference/alerts.md#balsaeffectspaused
 
         - alert: BalsaOutboxFull
@@ -353,7 +354,7 @@ spec:
             severity: critical
           annotations:
             summary: The outbox of Balsa in {{ $labels.namespace }} for target {{ $labels.target }} is nearly full
-            description: When it is full, commands that send to this target are refused.
+            description: A target's outbox is over 80 % full. At 100 %, commands that send to this target are rejected.
             runbook: docs/reference/alerts.md#balsaoutboxfull
 
         - alert: BalsaClockOff
@@ -363,7 +364,7 @@ spec:
             severity: warning
           annotations:
             summary: The clock of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is wrong
-            description: It differs from the other nodes' clocks. Above five seconds, the node leads only if no other can.
+            description: The node's clock differs from the others'. Above five seconds, the node leads only if no other can.
             runbook: docs/reference/alerts.md#balsaclockoff
 
         - alert: BalsaLogTimeAhead
@@ -373,7 +374,7 @@ spec:
             severity: warning
           annotations:
             summary: Log time of Balsa in {{ $labels.namespace }} is ahead
-            description: It is {{ $value | humanizeDuration }} ahead of real time, so jobs run early.
+            description: Log time is over a minute ahead of Prometheus' clock, so jobs and timers run early. It is {{ $value | humanizeDuration }} ahead.
             runbook: docs/reference/alerts.md#balsalogtimeahead
 
         # Each election counts twice: the old leader is lost, the new one is known.
@@ -393,7 +394,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} has too many pending {{ $labels.queue }}
-            description: "{{ $value | humanizePercentage }} of the limit is in use. At the limit, calls wait or are refused."
+            description: A queue of the node is over 80 % full. At its limit, calls wait or are rejected. It is at {{ $value | humanizePercentage }}.
             runbook: docs/reference/alerts.md#balsaoverloaded
 
         - alert: BalsaStreamsRefused
@@ -402,7 +403,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} refuses new streams
-            description: It has no room for further pages or watchers. Open streams go on.
+            description: The node has no room for further streams. Open streams go on, and clients try other nodes.
             runbook: docs/reference/alerts.md#balsastreamsrefused
 
         # Without the codes that modules return.
@@ -418,7 +419,7 @@ spec:
             severity: warning
           annotations:
             summary: "{{ $value | humanizePercentage }} of the commands of Balsa in {{ $labels.namespace }} fail"
-            description: These are errors of the nodes and traps of modules. balsa_commands_total shows method and code.
+            description: Over 5 % of the commands fail with an error of a node or a trap. Rate limits do not count.
             runbook: docs/reference/alerts.md#balsacallsfail
 
         - alert: BalsaQuotaFilling
@@ -428,7 +429,7 @@ spec:
             severity: warning
           annotations:
             summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} has nearly reached its quota
-            description: "{{ $value | humanizePercentage }} of max_bytes is in use. At the quota, commands that add data are refused."
+            description: The module uses 80 % of its quota or more. At the quota, commands that add data are rejected. It uses {{ $value | humanizePercentage }}.
             runbook: docs/reference/alerts.md#balsaquotafilling
 
         - alert: BalsaModuleWarns
@@ -438,7 +439,7 @@ spec:
             severity: warning
           annotations:
             summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} reports a problem
-            description: The module's own probe fails. balsa status shows why.
+            description: The module's own probe fails.
             runbook: docs/reference/alerts.md#balsamodulewarns
 
         - alert: BalsaKeysFull
@@ -448,7 +449,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa in {{ $labels.namespace }} has nearly reached its limit of idempotency keys
-            description: "{{ $value | humanizePercentage }} of the limit is in use. Commands with keys are slower, or are refused."
+            description: Idempotency keys use over 80 % of their limit, so commands with keys are slower or rejected. They use {{ $value | humanizePercentage }}.
             runbook: docs/reference/alerts.md#balsakeysfull
 
         # A full room is no cause for an alert: old keys stay until their room is needed.
@@ -459,7 +460,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa in {{ $labels.namespace }} is running out of room for idempotency keys that are no UUIDv7
-            description: At the recent rate, such keys are rejected in {{ $value | humanizeDuration }} for the busiest callers.
+            description: Within 12 hours, the busiest callers will get KEYS_FULL for idempotency keys that are no UUIDv7. At the recent rate, that begins in {{ $value | humanizeDuration }}.
             runbook: docs/reference/alerts.md#balsaopaquekeysfull
 
         # The number of sequences is no cause for an alert: idle ones stay until room is needed.
@@ -470,7 +471,7 @@ spec:
             severity: warning
           annotations:
             summary: Clients of Balsa in {{ $labels.namespace }} get no sequences
-            description: "Cause: {{ $labels.cause }}. After two minutes offline, such a client cannot learn the outcome of its command."
+            description: Some clients get no client session. Their commands run, but after two minutes offline they cannot learn the outcome. The cause is {{ $labels.cause }}.
             runbook: docs/reference/alerts.md#balsasequencesrefused
 
         # In the last fifth of its validity, from 14 to 90 days. cert-manager renews certificates
@@ -484,7 +485,7 @@ spec:
             severity: warning
           annotations:
             summary: Certificate of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} expires soon
-            description: "Time left: {{ $value | humanizeDuration }}. Then other nodes and clients refuse to connect."
+            description: A certificate expires soon. Then other nodes and clients cannot connect, and a node that requires TLS does not start. It expires in {{ $value | humanizeDuration }}.
             runbook: docs/reference/alerts.md#balsacertificateexpires
 
         # All nodes with [archive] report this time, so it also ages if none of them archives. The
@@ -496,7 +497,7 @@ spec:
             severity: critical
           annotations:
             summary: The archive of Balsa in {{ $labels.namespace }} lacks the last minutes
-            description: A restore would lose the recent commands. balsa status shows since when, and why.
+            description: The archive lacks at least the last five minutes, which a restore would lose.
             runbook: docs/reference/alerts.md#balsaarchivestale
 
         - alert: BalsaArchiveFailing
@@ -506,7 +507,7 @@ spec:
             severity: warning
           annotations:
             summary: Archiving of Balsa in {{ $labels.namespace }} keeps failing
-            description: Files are not written or not deleted, or the nodes do not share the directory. balsa status shows the error.
+            description: Files of the archive are not written or not deleted, or the nodes do not share its directory.
             runbook: docs/reference/alerts.md#balsaarchivefailing
 
         - alert: BalsaArchiveGap
@@ -515,7 +516,7 @@ spec:
             severity: warning
           annotations:
             summary: The archive of Balsa in {{ $labels.namespace }} has a gap
-            description: Some past times cannot be restored. balsa status shows the cause.
+            description: Some past times cannot be restored from the archive. The alert ends after a day.
             runbook: docs/reference/alerts.md#balsaarchivegap
 
         # The metrics are those of kube-state-metrics. Without any successful backup, the age of the
@@ -538,7 +539,7 @@ spec:
             severity: warning
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} has met a bug
-            description: A panic has ended a call or a connection. The node's log has the details.
+            description: A bug in Balsa has ended a call or a connection. The node goes on.
             runbook: docs/reference/alerts.md#balsapanics
 
         - alert: BalsaRestarts
@@ -547,5 +548,5 @@ spec:
             severity: warning
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} restarts repeatedly
-            description: It restarted more than twice in half an hour. The last lines of its log before each start show why.
+            description: The node has restarted more than twice in half an hour.
             runbook: docs/reference/alerts.md#balsarestarts
