@@ -85,7 +85,7 @@ scripts!(backup, calls, effects, findings, streams, upgrades);
 
 #[test]
 fn the_example_gives_the_same_replies_however_it_was_saved() {
-    let example = block("reference/test-host.md", "# The test harness");
+    let example = block("reference/sdks.md", "## The test harness");
     let printed = play(&example, 0);
     assert_eq!(printed[0].lines().count(), 6);
     let windows = format!("\u{feff}{}", example.trim_end().replace('\n', " \r\n\r\n\t"));

@@ -8,9 +8,12 @@ interface Allowed {
 
 /** A module's settings. One that is unset is `undefined`; a wrong one throws INVALID_ARGUMENT. */
 export class Config {
+  /** The setting as text. */
   readonly get: (name: string) => string | undefined = native.setting;
+  /** The setting as a whole number, optionally within `{ min, max }`. */
   readonly integer: (name: string, allowed?: Allowed) => number | undefined = native.integerSetting;
 
+  /** The setting as a finite number, optionally within `{ min, max }`. */
   number(name: string, allowed?: Allowed): number | undefined {
     const text = this.get(name);
     if (text === undefined) return undefined;
@@ -21,6 +24,7 @@ export class Config {
     return number;
   }
 
+  /** The setting as `true` or `false`. */
   boolean(name: string): boolean | undefined {
     const text = this.get(name);
     if (text === undefined) return undefined;

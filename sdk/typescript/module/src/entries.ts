@@ -43,13 +43,23 @@ export class Rows<T> implements Iterable<T> {
     return list(this.id, this.selection, this.shape) as T[];
   }
 
+  /** The first of them, if there is one. */
   first(): T | undefined {
     const limit = Math.min(this.selection.limit ?? 1, 1);
     return list(this.id, { ...this.selection, limit }, this.shape)[0] as T | undefined;
   }
 }
 
-/** A range of entries, as `[key, value]`. */
+/**
+ * A range of entries, as `[key, value]`. A loop over a range can write:
+ *
+ * - The loop skips the entries that it has deleted, though `limit` may count them.
+ * - In a map, the loop gets a changed entry as it is now. It may or may not reach an added entry.
+ * - In an index or in timers, an entry moves when it is set. The loop can set the entries that it
+ *   has already got, and does not get them again. If the loop sets or adds any other entry of its
+ *   range, it throws a `TypeError` when it reaches that entry, or at its end. Loop over `toArray()`
+ *   in that case.
+ */
 export class Entries<K, V> extends Rows<[K, V]> {
   /** In the opposite order. Call it before `limit`; `toArray().reverse()` turns a result round. */
   reverse(): Entries<K, V> {
@@ -62,10 +72,12 @@ export class Entries<K, V> extends Rows<[K, V]> {
     return new Entries(this.id, { ...this.selection, limit }, PAIRS);
   }
 
+  /** Only the keys, for a loop, `toArray()` or `first()`. */
   keys(): Rows<K> {
     return new Rows(this.id, this.selection, KEYS);
   }
 
+  /** Only the values, for a loop, `toArray()` or `first()`. */
   values(): Rows<V> {
     return new Rows(this.id, this.selection, VALUES);
   }
@@ -73,7 +85,7 @@ export class Entries<K, V> extends Rows<[K, V]> {
   /**
    * Up to `size` entries from `token` on, and the next token, which is empty after the last.
    * Throws INVALID_ARGUMENT for the token of another map, index, direction, prefix or kind of
-   * range.
+   * range. `size` must be at least 1, so bound that of a request: `Math.min(size || 100, 100)`.
    *
    * With a token as `end`, the page ends where that one begins, and can grow to twice its size.
    * Its `next` is `end`, unless it has grown beyond that and is cut.

@@ -21,7 +21,7 @@ export class Feed<K, V> {
 
   /**
    * Sends what `message` returns for each event after `cursor`, and keeps the stream open. Throws
-   * OUT_OF_RANGE if those changes are no longer kept.
+   * OUT_OF_RANGE if those changes are no longer kept. `prefix` selects the keys that begin so.
    */
   follow<Out>(
     _ctx: View,

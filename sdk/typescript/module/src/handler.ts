@@ -15,6 +15,7 @@ export interface HttpResponse {
   readonly body: Uint8Array;
   /** `content-type`, `etag`, `location`, or one of the target's `answer_headers`. */
   header(name: string): string | undefined;
+  /** The body, decoded as UTF-8. */
   text(): string;
   /** Throws INTERNAL if the body is not JSON. Check the status first. */
   json(): unknown;
@@ -89,7 +90,7 @@ export function handler<Tag>(
   return declareHandler(name, tags, handle);
 }
 
-/** The same for a gRPC method. An answer is its response, or a `Status`. */
+/** The same for a gRPC method. An answer is its response, or a `Status`: use `instanceof`. */
 handler.grpc = <Tag, Out>(
   name: string,
   tags: ValueType<Tag>,

@@ -23,6 +23,7 @@ export class StoredMap<K, V> extends Ordered<K, K, V> {
     return get(this.id, key) as V | undefined;
   }
 
+  /** Whether the map has an entry with this key. */
   has(_ctx: View, key: K): boolean {
     return has(this.id, key);
   }
@@ -37,7 +38,10 @@ export class StoredMap<K, V> extends Ordered<K, K, V> {
     return native.delete(this.id, key);
   }
 
-  /** Declares an index. `keys` returns those under which it lists an entry: none, one or more. */
+  /**
+   * Declares an index. `keys` returns those under which it lists an entry: none, one or more. That
+   * function cannot use the state or the time.
+   */
   index<I>(
     name: string,
     type: KeyType<I>,

@@ -11,6 +11,7 @@ import { type ValueType, storedAs } from "./value.ts";
  * and the method is called again when that happens.
  */
 export interface Sender<T> {
+  /** Sends a response. */
   send(message: Init<T>): void;
   /** Waits for a change of an item, or in a range of a map or an index. */
   waitFor<K, V>(what: Item<V> | Entries<K, V>): void;
@@ -24,6 +25,7 @@ export interface Sender<T> {
   continueSoon(): void;
   /** Keeps a value for the next calls of this stream. */
   keep<V>(type: ValueType<V>, value: NoInfer<Init<V>>): void;
+  /** What an earlier call of this stream has kept. */
   kept<V>(type: ValueType<V>): V | undefined;
 }
 

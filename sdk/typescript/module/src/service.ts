@@ -8,9 +8,11 @@ import type { Sender } from "./sender.ts";
 interface Signatures<In, Out> {
   command: (ctx: Context, request: In) => Init<Out> & NotAsync;
   query: (ctx: View, request: In) => Init<Out> & NotAsync;
+  /** This and the next take a stream of requests, and have one response. */
   commandOfAll: (ctx: Context, requests: In[]) => Init<Out> & NotAsync;
   queryOfAll: (ctx: View, requests: In[]) => Init<Out> & NotAsync;
   stream: (ctx: View, request: In, out: Sender<Out>) => Nothing;
+  /** With a stream of requests. `request` is `undefined` if it wakes for another reason. */
   listen: (ctx: View, request: In | undefined, out: Sender<Out>) => Nothing;
 }
 

@@ -69,6 +69,7 @@ function usedUp(): never {
   throw new TypeError(USED_UP);
 }
 
+/** Each method uses up the request before it, so write `request = request.header(...)`. */
 export class HttpRequest extends Request<HttpResponse> {
   /** Appends one segment, encoded. Sending throws if a server could read it as another path. */
   segment(text: string): HttpRequest {
@@ -93,6 +94,7 @@ export class HttpRequest extends Request<HttpResponse> {
     return new HttpRequest(effect);
   }
 
+  /** Sets the body, and its `content-type`. */
   body(contentType: string, body: string | Uint8Array): HttpRequest {
     if (body === undefined) throw new TypeError("the body of the request is undefined");
     const effect = this.take();
@@ -101,11 +103,13 @@ export class HttpRequest extends Request<HttpResponse> {
     return new HttpRequest(effect);
   }
 
+  /** Sets the body to these fields, as `application/x-www-form-urlencoded`. */
   form(fields: Readonly<Record<string, string>>): HttpRequest {
     if (Symbol.iterator in fields) throw new TypeError("a form takes a plain object");
     return this.body("application/x-www-form-urlencoded", native.formEncode(fields));
   }
 
+  /** Sets the body to this value, as `application/json`. */
   json(value: unknown): HttpRequest {
     return this.body("application/json", JSON.stringify(value));
   }
@@ -123,6 +127,7 @@ export interface Target {
   put: Begin;
   patch: Begin;
   delete: Begin;
+  /** Begins a gRPC request. Its handler comes from `handler.grpc`. */
   grpc<In, Out>(
     method: Method<"command" | "query", In, Out>,
     request: NoInfer<Init<In>>,

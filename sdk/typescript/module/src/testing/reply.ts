@@ -11,7 +11,7 @@ export interface Profile {
   folded: string;
 }
 
-/** docs/reference/sdks.md#the-test-harness lists all members. */
+/** docs/reference/sdks.md#replies lists all members. */
 export interface Reply {
   code?: string;
   message?: string;
