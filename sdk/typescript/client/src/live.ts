@@ -36,6 +36,8 @@ export class LiveQueries {
   #streams = 0;
   /** The highest index of this client's commands. */
   #written = 0n;
+  /** Whether the queries show that no node has responded in time. */
+  #isTimedOut = false;
   #isReviewDue = false;
   #quiet: ReturnType<typeof setTimeout> | undefined;
 
@@ -102,6 +104,7 @@ export class LiveQueries {
     const index = indexOf(headers);
     if (index > this.#written) this.#written = index;
     this.#rank.endPause();
+    if (this.#isTimedOut && index > 0n) this.#restart();
     // The command may have found out that the stream's node is frozen.
     if (this.#open?.attempt.node !== this.#nodes.current) this.#reopen();
   }
@@ -184,6 +187,13 @@ export class LiveQueries {
     this.#rank.endPause();
   }
 
+  /** The cluster is back, so the stream need not wait for its next attempt. */
+  #restart(): void {
+    this.#isTimedOut = false;
+    this.#task?.end();
+    this.#reviewQueries();
+  }
+
   async #run(signal: AbortSignal): Promise<void> {
     const pacer = new Pacer();
     const setStale = (error?: ConnectError) => {
@@ -195,6 +205,7 @@ export class LiveQueries {
         const call = { signal, onFailure: () => setStale() };
         const { attempt, messages, mayLag, queries } = await this.#nodes.retry(call, this.#watch);
         isBegun = true;
+        this.#isTimedOut = false;
         for await (const message of messages) {
           attempt.signal.throwIfAborted();
           const { index, updates } = message as unknown as WatchResponse;
@@ -220,6 +231,7 @@ export class LiveQueries {
           continue;
         }
         const error = ConnectError.from(thrown);
+        this.#isTimedOut = !isBegun && error.code === Code.DeadlineExceeded;
         this.#reopen();
         setStale(isBegun && isInterruption(error) ? undefined : error);
         await pacer.pause(signal);

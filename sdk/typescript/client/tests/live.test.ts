@@ -123,3 +123,26 @@ test("an outage keeps the data, and says why they are stale", async () => {
   await nodes.start();
   await expect.poll(kept.get).toEqual({ data, isStale: false });
 });
+
+test("a command's response ends the wait of live queries that have timed out", async () => {
+  let link: "down" | "silent" | "up" = "down";
+  let silent: AbortSignal | undefined;
+  const { balsa, totals } = user(nodes.urls, {
+    timeoutMs: 3000,
+    async fetch(url, init) {
+      if (link === "up" || !String(url).endsWith("/Watch")) return fetch(url, init);
+      if (link === "down") throw new TypeError("offline");
+      silent = init!.signal!;
+      link = "up";
+      return new Promise(() => {});
+    },
+  });
+  const back = watch(balsa.live(get, { name: "back" }));
+  await expect.poll(() => back.get().error?.code).toBe(Code.DeadlineExceeded);
+  link = "silent";
+  await expect.poll(() => silent).toBeDefined();
+
+  const data = await totals.add({ name: "back", amount: 1n }, { timeoutMs: 80_000 });
+  expect(silent?.aborted).toBe(true);
+  await expect.poll(back.get).toEqual({ data, isStale: false });
+});
