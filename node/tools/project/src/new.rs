@@ -48,8 +48,10 @@ const REACT: &[(&str, &str)] = &[
     ("web/Account.tsx", include_str!("../templates/react/Account.tsx.in")),
     ("web/App.tsx", include_str!("../templates/react/App.tsx.in")),
     ("web/Connection.tsx", include_str!("../templates/react/Connection.tsx.in")),
+    ("web/NoteForm.tsx", include_str!("../templates/react/NoteForm.tsx.in")),
     ("web/Notes.tsx", include_str!("../templates/react/Notes.tsx.in")),
     ("web/balsa.ts", include_str!("../templates/react/balsa.ts.in")),
+    ("web/dialogs.tsx", include_str!("../templates/react/dialogs.tsx.in")),
     ("web/index.html", include_str!("../templates/react/index.html.in")),
     ("web/main.tsx", include_str!("../templates/react/main.tsx.in")),
     ("web/provider.ts", include_str!("../templates/react/provider.ts.in")),
@@ -58,6 +60,7 @@ const REACT: &[(&str, &str)] = &[
     ("web/signed-in.ts", include_str!("../templates/react/signed-in.ts.in")),
     ("web/style.css", include_str!("../templates/react/style.css.in")),
     ("web/tsconfig.json", include_str!("../templates/react/tsconfig.json.in")),
+    ("web/useNotes.ts", include_str!("../templates/react/useNotes.ts.in")),
     ("web/vite.config.ts", include_str!("../templates/react/vite.config.ts.in")),
 ];
 const PNPM: (&str, &str) =

@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
 import { lacksBrowser, launch, open, shows } from "../../client/tests/browser.ts";
 import { Nodes } from "../../client/tests/nodes.ts";
-import { click, post } from "./notes.ts";
+import { click, post, remove } from "./notes.ts";
 import { Project, balsa } from "./project.ts";
 import { block, logIn, provider, settings } from "./provider.ts";
 
@@ -47,7 +47,7 @@ async function proxy(project: Project, { dir, port }: Nodes, address: string) {
 
 test.skipIf(lacksBrowser || lacksNginx)("the manual takes a new page to production", async () => {
   const project = await Project.create("--react");
-  expect(await project.run(0, "npm", "test")).toContain("2 passed");
+  expect(await project.run(0, "npm", "test")).toContain("4 passed");
   const nodes = await Nodes.reserve(3);
   onTestFinished(() => nodes.remove());
   const address = `127.0.0.1:${nodes.port + 10}`;
@@ -68,7 +68,7 @@ test.skipIf(lacksBrowser || lacksNginx)("the manual takes a new page to producti
   await post(ann, "hello");
   await shows(bob, "ANN\nhello");
   await nodes.kill(0);
-  await click(ann, "Remove");
+  await remove(ann, "hello");
   await shows(bob, "No notes yet");
 
   const protocol = 'performance.getEntriesByType("navigation")[0].nextHopProtocol';

@@ -108,8 +108,26 @@ test.skipIf(lacksBrowser)("links, drafts and commands survive sign-in and renewa
 
   await page.reload();
   await shows(page, "ANN\ndraft");
+
+  // A user with unsaved work is asked once, and may stay.
+  const questions: string[] = [];
+  page.on("dialog", (dialog) => {
+    const isFirst = questions.push(dialog.type()) === 1;
+    void (isFirst ? dialog.dismiss() : dialog.accept());
+  });
+  await page.getByLabel("Note").fill("stays");
+  await click(page, "Sign out");
+  await click(page, "Post");
+  await shows(page, "ANN\nstays");
+
+  await page.route("**/Post", (route) => route.abort());
+  await post(page, "waits");
+  await page.getByLabel("Note").fill("unsaved");
   await click(page, "Sign out");
   await click(page, "Yes, sign me out");
+  expect(questions).toEqual(["confirm", "confirm"]);
+  await page.unrouteAll();
+
   await click(page, "Sign in");
   await logIn(page, "bob");
   await post(page, "mine");
