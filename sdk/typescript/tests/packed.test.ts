@@ -14,7 +14,7 @@ const LINKED = `@bufbuild/buf @bufbuild/protobuf @bufbuild/protoc-gen-es @connec
 const TSC = "npx tsc --noEmit --strict --skipLibCheck";
 
 const read = (path: string) => readFileSync(resolve(WORKSPACE, path), "utf8");
-const manual = read("../../docs/modules/web-app.md");
+const manual = read("../../docs/modules/web-app.md").split("## The TypeScript client\n")[1]!;
 const block = (language: string, at = 1) =>
   manual.split(`\`\`\`${language}\n`)[at]!.split("```")[0]!;
 
@@ -59,7 +59,7 @@ test("packing leaves the sources as they were", () => {
 test("the client's manual works in plain Node.js, and has the right types", async () => {
   await Promise.all([run(block("sh")), nodes.configure(moduleConfig("counter")).start()]);
   const wrong = "// @ts-expect-error\nbalsa.live(Counter.method.get, { name: 1 });";
-  write("page.tsx", block("js") + block("tsx") + block("tsx", 2) + wrong);
+  write("page.tsx", block("js") + block("tsx") + block("tsx", 3) + wrong);
   await run(`${TSC} --module nodenext --jsx react-jsx page.tsx`);
 
   const program = block("js").replace(/\["http.*\]/, JSON.stringify(nodes.urls));

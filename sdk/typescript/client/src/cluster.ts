@@ -23,35 +23,62 @@ import { newKey } from "./unary.ts";
 
 /** A transport for `createClient` of connect-es, and the live queries of one user. */
 export interface Cluster extends Transport {
-  /** An `idempotency-key` with the cluster's time, to store before its command is sent. */
+  /**
+   * An `idempotency-key` to store just before its command is sent. It has the cluster's time, so
+   * the device's clock may be wrong. The client reads that time with an OPTIONS request at first.
+   *
+   * A key that is not a UUIDv7, such as `order-17`, fails with INVALID_ARGUMENT. To count an order
+   * once for ever, put its id into the request, and let the module reject an id that it has stored.
+   */
   newKey(options?: Pick<CallOptions, "signal" | "timeoutMs">): Promise<string>;
 
   /** With `reliable`, how many commands are not confirmed. `error` is why they have to wait. */
   readonly pending: Live<number>;
 
-  /** The result of a query, kept up to date. All results are from one state of the cluster. */
+  /**
+   * The result of a query, kept up to date while it has subscribers. All results are from one state
+   * of the cluster. On a slow link they skip to the newest state, because a stream that has carried
+   * 64 KiB is replaced once it is 10 s old.
+   */
   live<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
   ): Live<MessageShape<O>>;
 
-  /** A list whose pages are live queries, with no gap and no row twice. */
+  /**
+   * A list whose pages are live queries, with no gap and no row twice. It is stale while a page
+   * loads. The last page keeps its size. The others shrink and grow, and are divided when they get
+   * too large. A list that grows by itself beyond 64 pages drops its last ones.
+   */
   pages<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
   ): LivePages<MessageShape<O>>;
 
-  /** Waits until all live queries show the commands for which this client has an answer. */
+  /**
+   * Waits until all live queries show the commands for which this client has a response. It does
+   * not wait for feeds. If a command has changed no result, this takes 100 ms and a new stream.
+   */
   synced(options?: Pick<CallOptions, "signal" | "timeoutMs">): Promise<void>;
 
-  /** Each message of a feed, once. It outlasts outages, and fails if its cursor is too old. */
+  /**
+   * Each message of a feed, once, on a stream of its own. It outlasts outages, and fails if its
+   * cursor is too old. The feed's next version goes on at that cursor, even if it selects other
+   * entries. Use this for a `Journal`, which begins at its oldest kept event.
+   */
   follow<I extends DescMessage, O extends DescMessage>(
     method: DescMethodServerStreaming<I, O>,
     request: MessageInitShape<I>,
     options?: Pick<CallOptions, "signal" | "headers">,
   ): AsyncIterable<MessageShape<O>>;
 
-  /** A value that is built from a feed, and again if its cursor is too old or its module new. */
+  /**
+   * A value that is built from a map's feed. It shows only whole commands, and is stale until it
+   * has caught up: at first, after a reconnect, and when it lags over 2 s on a slow link.
+   *
+   * If the cursor is too old, or the module or its settings change, it builds a new value, and
+   * shows the old one meanwhile. If the module ends the stream, the value stays, and is stale.
+   */
   mirror<I extends DescMessage, O extends DescMessage, T>(
     method: DescMethodServerStreaming<I, O>,
     request: MessageInitShape<I>,

@@ -5,9 +5,17 @@ import { Code, ConnectError } from "@connectrpc/connect";
 
 /** A command may have been applied, or may still be. `cause` is the last failure. */
 export class OutcomeUnknownError extends ConnectError {
-  /** Send the same request with this `idempotency-key` to learn the outcome. */
+  /**
+   * To learn the outcome, send the same request with this `idempotency-key` within two minutes, and
+   * with `reliable` before a later command has run. Only a response or the module's error settles
+   * the outcome: a call with a given key ends with this error after any other failure, unless that
+   * is `KEY_REUSED` and no attempt of the call is in doubt.
+   */
   readonly key: string;
-  /** Whether the cluster knows that the command has succeeded, so that only its response is lost. */
+  /**
+   * Whether the cluster knows that the command has succeeded, so that only its response is lost.
+   * With `reliable`, that happens to a response above 16 KiB after two minutes offline.
+   */
   readonly hasSucceeded: boolean;
 
   constructor(key: string, cause: ConnectError) {

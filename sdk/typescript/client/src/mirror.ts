@@ -16,7 +16,11 @@ const RENEWAL_MS = 2000;
 export interface Reducer<Message, T> {
   /** Returns a new value without entries. */
   initial: () => T;
-  /** Returns the next value, which can be `value` after a change. */
+  /**
+   * Returns the next value, which can be `value` after a change. Then `data` stays the same object,
+   * so let `useMemo` depend on the snapshot. If this throws, the mirror has that error and no data,
+   * until all its subscribers have left and one comes.
+   */
   apply: (value: T, message: Message) => T;
 }
 

@@ -26,7 +26,13 @@ const CHANGES = createContextKey<Change[]>([]);
 
 /**
  * Options for a command, with which the live queries of `method` show `change` until they show the
- * command, or that fails. `change` edits a copy of each result, and can run many times.
+ * command, or that fails. `change` edits a copy of each result, and can run many times. If it
+ * throws, the query is stale with that error. React hears of the change before the call returns, so
+ * a field that shows the result keeps its caret.
+ *
+ * `options` are the call's other options, which can be another `optimistic(..)`. Results that
+ * arrive after the command was sent wait for its response, since they may include it. So a command
+ * that waits cannot have such an update.
  */
 export function optimistic<I extends DescMessage, O extends DescMessage>(
   method: DescMethodUnary<I, O>,
