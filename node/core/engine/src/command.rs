@@ -27,49 +27,56 @@ pub const LATE_RETRIES_APPLY_VERSION: u32 = 14;
 
 /// Why a guest was stopped. Deterministic: replicated as this number; the text that goes with it is
 /// one node's.
+///
+/// `docs/reference/errors.md` shows the doc comment of each class to users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, prost::Enumeration)]
 #[repr(i32)]
 pub enum TrapClass {
-    /// `unreachable`: a panic, an abort, an assertion.
+    /// The module panicked or aborted.
     #[error("the module stopped with a trap (a panic or `unreachable`)")]
     Unreachable = 1,
-    /// The fuel of the call is spent.
+    /// The call used up its fuel. See the [remedies](docs/reference/limits.md#out-of-fuel).
     #[error("the call used up its fuel")]
     OutOfFuel = 2,
-    /// Memory or a table would grow beyond its limit and the guest did not cope.
+    /// The call used up its memory.
     #[error("the call used up its memory")]
     OutOfMemory = 3,
-    /// Calls nested too deep.
+    /// The module recursed too deeply.
     #[error("the call recursed too deep")]
     StackOverflow = 4,
-    /// An access outside linear memory or a table, by the guest itself.
+    /// The module accessed memory or a table out of bounds.
     #[error("the module accessed memory out of bounds")]
     OutOfBounds = 5,
-    /// Division by zero, overflow of a conversion.
+    /// The module divided by zero, or converted a number that does not fit.
     #[error("the module made an arithmetic error")]
     Arithmetic = 6,
-    /// A bad indirect call.
+    /// The module made an invalid indirect call.
     #[error("the module made a bad indirect call")]
     BadCall = 7,
-    /// A host function was called with a pointer, length or handle that is not valid.
+    /// The module passed an invalid pointer or argument to the runtime. Or it called a stream, a
+    /// command that waits, a module that is running, or
+    /// [too many modules deep](docs/reference/limits.md#calls-between-modules).
     #[error("the module passed a bad pointer or argument to the host")]
     BadHostCall = 8,
-    /// A query tried to write.
+    /// A query tried to write, to call a command or to send an effect.
     #[error("a query tried to write")]
     WriteInQuery = 9,
-    /// No output, more than one, or one above the limit; or a result code that means nothing.
+    /// The module returned no output, more than one, one that is too large, or an unknown result
+    /// code.
     #[error("the module broke the calling convention (output or result code)")]
     BadResult = 10,
-    /// A key or a value above its limit.
+    /// The module wrote a key or a value above its limit.
     #[error("the module wrote a key or value above its limit")]
     TooLarge = 11,
     /// The module called `proc_exit`.
     #[error("the module called exit")]
     Exit = 12,
-    /// A command or a migration wrote more than its limits.
+    /// The module wrote more than a command or an [activation](docs/reference/limits.md#activation)
+    /// may.
     #[error("the call wrote more than its limits allow")]
     WriteLimit = 13,
-    /// The guest did not run: an operator removed the entry from the log.
+    /// The module did not run. An operator [skipped the log entry](docs/operating/monitoring.md),
+    /// because it crashed every node.
     #[error("the call was skipped by an operator, since it ended every node that ran it")]
     Skipped = 14,
 }
@@ -112,6 +119,9 @@ impl TrapClass {
 }
 
 /// The host's deterministic error: decided by `apply` from the log and the state alone.
+///
+/// If a change of modules is refused, the second paragraph of the doc comment says what a user
+/// should do. `docs/reference/errors.md` shows it beside the message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, prost::Enumeration)]
 #[repr(i32)]
 pub enum Refusal {
@@ -140,33 +150,54 @@ pub enum Refusal {
     )]
     ReplyTooLarge = 6,
     /// An activation whose expected generation is not the active one.
+    ///
+    /// Nothing: the leader checks again against that activation.
     #[error("another activation came first")]
     GenerationMismatch = 7,
     /// The module's bytes are not a valid module.
+    ///
+    /// Run `balsa module check`.
     #[error("the module is not valid")]
     InvalidModule = 8,
     /// A part of an upload that does not follow the last one, or does not belong to it.
+    ///
+    /// Push again.
     #[error("the part of the upload is not the next one")]
     UploadOutOfPlace = 9,
     /// Too many modules, or too many bytes of them, are uploaded and not activated.
+    ///
+    /// Wait until interrupted uploads [expire](docs/reference/limits.md#uploads-and-history).
     #[error("too many other uploads; retry when they are activated or have expired")]
     UploadsFull = 10,
     /// An activation of bytes that are not there.
+    ///
+    /// Push again.
     #[error("the module's bytes were not uploaded, or have expired")]
     NotUploaded = 11,
     /// Another module serves a service that this one claims.
+    ///
+    /// [Move the service](docs/modules/migrations.md#a-service-moves-to-another-module), or rename
+    /// its package.
     #[error("another module serves one of the services already")]
     ServiceTaken = 12,
     /// `balsa_init` or `balsa_migrate` did not end well.
+    ///
+    /// Read the error in `balsa module history`.
     #[error("the module's init or migrate failed")]
     MigrationFailed = 13,
     /// The module is active, which this change does not allow.
+    ///
+    /// Remove it from `balsa.toml` first.
     #[error("the module is active")]
     ModuleServes = 14,
     /// No module has this name.
+    ///
+    /// Look up the name in `balsa module list`.
     #[error("no module has this name")]
     UnknownModule = 15,
     /// The state of the module that had this name is still being deleted.
+    ///
+    /// Repeat `balsa module drop`.
     #[error(
         "the state of the module that had this name is still being deleted; drop it again to go on"
     )]

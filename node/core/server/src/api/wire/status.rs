@@ -2,8 +2,7 @@
 //!
 //! Client libraries may retry the **code** UNAVAILABLE, so it means that the call was not applied.
 //! Programs use the **reason**: a `google.rpc.ErrorInfo` with the domain `balsa`, a [`Reason`], and
-//! in its metadata whether a retry is safe. `docs/reference/errors.md` lists the reasons; a test
-//! compares them.
+//! in its metadata whether a retry is safe. `docs/reference/errors.md` lists the reasons.
 //!
 //! A module's own statuses pass through unchanged. Violations of the gRPC protocol itself (a
 //! compressed message, a truncated body) have a code and a message, and no reason.
@@ -257,9 +256,10 @@ pub(crate) fn reason_of(status: &Status) -> Option<(String, HashMap<String, Stri
 }
 
 #[cfg(test)]
-mod tests {
-    use balsa_protocol::code_name;
+mod manual;
 
+#[cfg(test)]
+mod tests {
     use super::*;
 
     #[track_caller]
@@ -400,55 +400,6 @@ mod tests {
         assert_eq!(
             clip(&"ü".repeat(TEXT_BYTES_MAX)),
             format!("{}...", "ü".repeat(TEXT_BYTES_MAX / 6))
-        );
-    }
-
-    #[test]
-    fn the_documentation_lists_exactly_these_reasons() {
-        let documented = documented_below("## Reasons").into_iter();
-        let documented: Vec<_> = documented
-            .map(|[reason, code, _, retry, _]: [String; 5]| [reason, code, retry])
-            .collect();
-        let expected = Reason::ALL.map(|reason| {
-            let mut code = code_name(reason.code()).to_owned();
-            if reason == Reason::Trap {
-                code.push_str(" or RESOURCE_EXHAUSTED");
-            }
-            [reason.name().into(), code, reason.retry().name().into()]
-        });
-        assert_eq!(documented, expected);
-    }
-
-    /// The rows of the table in the documentation that comes after a heading, cell by cell.
-    fn documented_below<const N: usize>(heading: &str) -> Vec<[String; N]> {
-        let below = include_str!("../../../../../../docs/reference/errors.md")
-            .split_once(heading)
-            .expect("the heading is there")
-            .1;
-        let table = below
-            .lines()
-            .skip_while(|line| !line.starts_with('|'))
-            .take_while(|line| line.starts_with('|'));
-        let cells = |line: &str| -> Vec<String> {
-            let inside = line.trim_matches('|').split('|');
-            inside.map(|cell| cell.trim().trim_matches('`').to_owned()).collect()
-        };
-        table
-            .skip(2)
-            .map(|line| cells(line).try_into().expect("each row has all columns"))
-            .collect()
-    }
-
-    #[test]
-    fn the_documentation_lists_every_trap_and_every_refusal_of_a_change() {
-        let first = |heading| {
-            documented_below(heading).into_iter().map(|[first, _]| first).collect::<Vec<_>>()
-        };
-        assert_eq!(first("## Traps"), TrapClass::all().map(TrapClass::name).collect::<Vec<_>>());
-        let changes = Refusal::all().filter(|refusal| reason_of_refusal(*refusal).is_none());
-        assert_eq!(
-            first("## A change of modules"),
-            changes.map(|refusal| refusal.to_string()).collect::<Vec<_>>()
         );
     }
 }
