@@ -9,7 +9,7 @@ import { unescape } from "node:querystring";
 import { fileURLToPath } from "node:url";
 import { build, formatMessages } from "esbuild";
 import { recorder } from "./inputs.mjs";
-import { asyncFunctions } from "./promises.mjs";
+import { asyncFunctions, newPromises } from "./promises.mjs";
 import { checkStoredKeys } from "./stored-keys.mjs";
 
 const ENTRY = "src/index.ts";
@@ -27,25 +27,22 @@ export function isSdk(source) {
 }
 
 /** @returns {Promise<{ code: string, map: import("./lines.mjs").SourceMap }>} */
-export async function bundle({ isStrict = false } = {}) {
+export async function bundle() {
   checkStoredKeys();
   if (!existsSync(ENTRY)) throw new Error(`${ENTRY} is missing; it calls defineModule()`);
   // The globals come first, since libraries keep what they find when they are loaded.
   let built = await link(["balsa-sdk/globals", `./${ENTRY}`]);
   const inputs = Object.keys(built.metafile.inputs);
+  inputs.forEach(expectUtf8);
+  await expectNoPromises(inputs.filter(isOwnCode));
+  const additions = inputs.some(mayMakePromises) ? ["balsa-sdk/promises"] : [];
   if (inputs.some((file) => resolve(file) === ZONES)) {
-    built = await link(["balsa-sdk/globals", "balsa-sdk/intl", `./${ENTRY}`]);
+    additions.push("balsa-sdk/intl");
   } else if (inputs.some(namesLocaleMethod)) {
-    built = await link(["balsa-sdk/globals", "balsa-sdk/dates", `./${ENTRY}`]);
+    additions.push("balsa-sdk/dates");
   }
-  const files = Object.keys(built.metafile.inputs);
-  files.forEach(expectUtf8);
-  const promises = (await Promise.all(files.filter(isOwnCode).map(asyncFunctions))).flat();
-  if (isStrict && promises.length > 0) {
-    throw new Error((await formatMessages(promises, { kind: "error" })).join(""));
-  }
-  const warnings = [...built.warnings, ...promises];
-  process.stderr.write((await formatMessages(warnings, { kind: "warning" })).join(""));
+  if (additions.length > 0) built = await link(["balsa-sdk/globals", ...additions, `./${ENTRY}`]);
+  process.stderr.write((await formatMessages(built.warnings, { kind: "warning" })).join(""));
   const [code = "", map = ""] = [".js", ".map"].map(
     (end) => built.outputFiles.find(({ path }) => path.endsWith(end))?.text,
   );
@@ -80,6 +77,7 @@ function link(imports) {
       "balsa-sdk/generated": `${SDK}generated.ts`,
       "balsa-sdk/globals": `${SDK}globals.ts`,
       "balsa-sdk/intl": `${SDK}globals/intl.ts`,
+      "balsa-sdk/promises": `${SDK}globals/promises.ts`,
       "balsa-sdk/time-zones": ZONES,
     },
     plugins: [hashes, recorder],
@@ -88,6 +86,8 @@ function link(imports) {
     // Libraries then choose their code that does without Node.js.
     platform: "browser",
     target: "es2023",
+    // The `async` functions of libraries then use the global `Promise`, which fails a call.
+    supported: { "async-await": false, "async-generator": false, "for-await": false },
     define: { "process.env.NODE_ENV": '"production"' },
     outfile: "bundle.js",
     sourcemap: "external",
@@ -119,6 +119,21 @@ function isOwnCode(file) {
  */
 function namesLocaleMethod(file) {
   return !isSdk(file) && existsSync(file) && readFileSync(file).includes("toLocale");
+}
+
+/**
+ * @param {string} file
+ * @returns {boolean}
+ */
+function mayMakePromises(file) {
+  return !isSdk(file) && existsSync(file) && /\b(async|Promise)\b/.test(readFileSync(file, "utf8"));
+}
+
+/** @param {string[]} files */
+async function expectNoPromises(files) {
+  const found = await Promise.all([...files.map(asyncFunctions), ...files.map(newPromises)]);
+  const errors = await formatMessages(found.flat(), { kind: "error" });
+  if (errors.length > 0) throw new Error(errors.join(""));
 }
 
 /**

@@ -1,9 +1,9 @@
 // @ts-check
-// For a project's `npm run check`: fails for the `async` functions of which a build only warns.
+// For a project's `npm run check`: finds the mistakes that bundling finds, without a whole build.
 
 import { bundle } from "./bundle.mjs";
 
-bundle({ isStrict: true }).catch((/** @type {Error} */ error) => {
+bundle().catch((/** @type {Error} */ error) => {
   console.error(error.message.trimEnd());
   process.exitCode = 1;
 });

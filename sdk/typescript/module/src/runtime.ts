@@ -42,9 +42,6 @@ export function expectFunction(what: string, run: unknown): void {
   if (typeof run !== "function") {
     throw new TypeError(`${what} needs a function; is it defined before this line runs?`);
   }
-  if (run.constructor.name === "AsyncFunction") {
-    throw new TypeError(`${what} is async, but a transaction waits for nothing; remove \`async\``);
-  }
 }
 
 /** Wraps a function of the module, so that a returned error is no success. */

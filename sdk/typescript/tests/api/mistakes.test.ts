@@ -79,6 +79,5 @@ test("a declaration that lacks a part is refused at the build", async () => {
     expect.stringContaining("such as value.u64"),
     expect.stringContaining('the map "f" needs a type of keys'),
     expect.stringContaining("services must list"),
-    expect.stringContaining("the method place is async"),
   ]);
 });

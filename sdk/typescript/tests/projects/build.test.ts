@@ -42,15 +42,40 @@ test.each([
   expect(output).not.toMatch(/bundle\.js|\.mjs/);
 });
 
-test("an async function gets a warning, and fails the checks of a new project", async () => {
+test("an async function or a promise fails the build, and the checks of a new project", async () => {
   const project = await Project.create();
-  const rights = ["// async", "export async function isAdmin() {}", "export function* all() {}"];
-  project.write("src/rights.ts", [...rights, "export const may = async () => false;"].join("\n"));
+  const rights = [
+    "// async, new Promise()",
+    "export async function isAdmin() {}",
+    "export function* all() {}",
+    "export const may = async () => false;",
+    "export const rules = { async owns() {} };",
+    "export const waits = (value: Promise<void> | string) => value instanceof Promise;",
+    "export const isPaid = () => Promise.resolve(false);",
+    "export const isOpen = () => new Promise<boolean>((resolve) => resolve(false));",
+  ];
+  project.write("src/rights.ts", rights.join("\n"));
   project.edit(SOURCE, "const totals", 'import "./rights.ts";\nconst totals');
-  for (const output of [await project.build(), await project.run(1, "npm", "run", "check")]) {
+  for (const output of [await project.build(2), await project.run(1, "npm", "run", "check")]) {
     expect(output).toContain("remove `async`");
-    expect(output.match(/rights.ts:\d/g)).toEqual(["rights.ts:2", "rights.ts:4"]);
+    expect(output).toContain("without a `Promise`");
+    expect(output.match(/(?<=rights.ts:)\d/g)).toEqual(["2", "4", "5", "7", "8"]);
   }
+});
+
+test.each([
+  "export async function isAdmin() { return false; }",
+  "const loaded = Promise.resolve(); export const isAdmin = () => Promise.resolve(!loaded);",
+])("a library's promise fails a call, and is not taken for true: %#", async (library) => {
+  const project = await Project.create();
+  project.write("node_modules/rights/index.js", library);
+  project.edit(SOURCE, "const totals", 'import { isAdmin } from "rights";\nconst totals');
+  project.edit(SOURCE, 'if (name === "")', 'if (!isAdmin() || name === "")');
+  await project.build();
+
+  project.write("add.jsonl", '{"activate":"dist/shop.wasm"}\n{"call":"Add","request":{"name":"a"}}');
+  const output = await project.run(1, balsa, "module", "host", "add.jsonl");
+  expect(output).toContain("a module cannot use a promise");
 });
 
 test("what a project lacks is named", async () => {

@@ -8,7 +8,7 @@ export const USE_ZONES = `for dates and time zones, import "balsa-sdk/time-zones
 const USE_TIMERS = "declare a timer with timer() or timers()";
 
 /** Whether the top-level code has ended, as the build notes. */
-const isInCall = (): boolean => "__balsaLoaded" in globalThis;
+export const isInCall = (): boolean => "__balsaLoaded" in globalThis;
 
 /**
  * Ends a call, since a library may catch the error: zod would take it for an invalid address, and

@@ -1,7 +1,7 @@
 import type { Context, HttpRequest } from "balsa-sdk";
 import { Status, defineModule, handler, key, map, migration } from "balsa-sdk";
 import { target, timer, timers, value } from "balsa-sdk";
-import { Order, Shop } from "./proto.ts";
+import { Order } from "./proto.ts";
 import { type Scripts, caught, note } from "./state.ts";
 
 const payments = target("payments");
@@ -32,7 +32,6 @@ const incomplete = [
   () => map("e", key.u32, missing),
   () => map("f", missing, value.u32),
   () => defineModule({ services: {} as never }),
-  () => Shop.serve({ place: async () => await Promise.resolve({}) } as never),
 ].map(caught);
 
 export const mistakes: Scripts = {

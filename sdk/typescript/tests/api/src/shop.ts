@@ -62,7 +62,8 @@ export function shop(orders: StoredMap<bigint, Order>, more: Scripts = {}): Modu
     log: (_ctx, text) => console.warn(text),
     spin: (_ctx, turns) => Array.from({ length: Number(turns) }, (_, n) => n).length,
     crash: (ctx) => orders.get(ctx, 0n)!.owner,
-    promise: async (ctx) => totals.set(ctx, "a", await Promise.resolve(1)),
+    // The build does not find this one.
+    promise: () => globalThis.Promise.resolve(1),
   };
 
   const service = Shop.serve({
