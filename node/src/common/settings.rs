@@ -14,7 +14,8 @@ pub(crate) type Settings = Vec<(String, String)>;
 
 /// Reads an argument such as `{"seats":4}`.
 pub(crate) fn parse(text: &str) -> Result<Settings, String> {
-    let object = serde_json::from_str::<Map<_, _>>(text);
+    let object =
+        balsa_protojson::parse(text.as_bytes()).and_then(serde_json::from_value::<Map<_, _>>);
     let object = object.map_err(|error| format!("it is not an object in JSON: {error}"))?;
     let pair = |(name, value)| match value {
         Value::String(text) => Ok((name, text)),

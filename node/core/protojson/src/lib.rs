@@ -11,6 +11,7 @@
 
 pub mod bounded;
 pub mod cost;
+mod currency;
 mod parts;
 mod plain;
 mod plan;
@@ -25,7 +26,7 @@ use prost_reflect::{Kind, MessageDescriptor};
 pub use parts::InParts;
 pub use plain::{Plain, has_uuid_option, plain_decimal};
 pub use plan::{Plan, Plans, Room};
-pub use read::read;
+pub use read::{parse, read};
 pub use write::Shown;
 
 /// The messages that are not an object with their fields.

@@ -7,6 +7,8 @@ use std::borrow::Cow;
 use prost::Message;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
+use crate::currency::is_currency;
+
 /// Of PostgreSQL's `numeric`, before and after the point.
 const WHOLE_DIGITS_MAX: usize = 131_072;
 const FRACTION_DIGITS_MAX: usize = 16_383;
@@ -204,57 +206,6 @@ impl Money {
     }
 }
 
-/// Whether the text after an amount is only a currency, and has no part of the amount, as in
-/// `25 000 SEK`, `5 million EUR`, `12 €50` or `5 EUR-`.
-///
-/// Modules also use currencies that ISO 4217 lacks, such as `USDT`, `1INCH`, `€` and `gold coins`.
-fn is_currency(text: &str) -> bool {
-    let mut words = text.split(' ');
-    let first = words.next().unwrap_or_default();
-    let mut others = words.peekable();
-    let is_name = others.peek().is_some() && first.starts_with(char::is_alphabetic);
-
-    // After a code, further words change the amount, as in `USD CR`. One in brackets does not.
-    let is_code = |word: &str| word.len() == 3 && word.bytes().all(|it| it.is_ascii_uppercase());
-    let continues_name = |word: &str| {
-        let is_remark = word.starts_with('(') && word.contains(char::is_alphabetic);
-        let is_word = !word.is_empty() && !word.contains(char::is_whitespace);
-        is_name
-            && is_word
-            && !is_multiplier(word)
-            && (is_remark || !is_code(first) && !is_code(word))
-    };
-    is_currency_word(first) && !is_multiplier(first) && others.all(continues_name)
-}
-
-/// Whether a word multiplies the amount before it, as `million`, `Mio.` and `k€` do.
-fn is_multiplier(word: &str) -> bool {
-    const SHORT: &str =
-        "k m mn mln mio bn mrd tsd tkr тыс млн hundred thousand tausend tusen lakh crore";
-    const STEMS: &str =
-        "million milion millón millon milhõ miljo milliard miliard miljard billion trillion";
-
-    let letters = word.trim_end_matches(|it: char| !it.is_alphanumeric()).to_lowercase();
-    // `K` and `M` alone are the signs of currencies.
-    let is_sign = ["K", "M"].contains(&word);
-    let is_short = SHORT.split(' ').any(|it| it == letters);
-    is_short && !is_sign || STEMS.split(' ').any(|stem| letters.starts_with(stem))
-}
-
-fn is_currency_word(text: &str) -> bool {
-    let name = text.trim_start_matches(char::is_numeric);
-    let is_one_word = !text.contains(|it: char| it.is_whitespace() || it.is_control());
-    let starts_with_name = name.starts_with(|it: char| !"+-−.,'’/*(".contains(it));
-    let ends_with_name = !name.ends_with(['+', '-', '−', ',', ')']);
-
-    // Two digits can be cents, and three can be a group of thousands.
-    let leading_digits = text.chars().take_while(|it| it.is_numeric()).count();
-    let has_own_digits = name.contains(char::is_alphabetic) && !matches!(leading_digits, 2 | 3);
-    let digits_fit = has_own_digits || !text.contains(char::is_numeric);
-
-    is_one_word && starts_with_name && ends_with_name && digits_fit
-}
-
 impl Date {
     fn read(text: &str) -> Option<Self> {
         let mut parts = text.split('-');
@@ -333,7 +284,7 @@ mod tests {
             (Plain::Decimal, "123456789012345678901234567890.123456789012345678901234567890"),
             (
                 Plain::Money,
-                "12.50 EUR|12.5 EUR>12.50 EUR|500 JPY|-0.000000001 USD|1.0000000000 X>1 X",
+                "12.50 EUR|12.5 EUR>12.50 EUR|500 JPY|-0.000000001 USD|1.0000000000 XXX>1 XXX",
             ),
             (Plain::Money, "-9223372036854775808.999999999 EUR|9223372036854775807 EUR|0 "),
             (Plain::Date, "0001-01-01|2024-02-29|2000-02-29|9999-12-31"),

@@ -2,7 +2,7 @@
 //!
 //! The bytes of a message must not change between releases: a retry may reach an upgraded node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -14,17 +14,45 @@ use prost::encoding::{self, WireType, encode_key, encode_varint};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor};
 use serde::de::value::{self, StrDeserializer};
 use serde::de::{Deserialize, Deserializer, Error as _};
+use serde_json::{Map, Value};
+use uuid::Uuid;
 
 use super::tree::{Json, Member};
 use super::{Plain, WellKnown, has_uuid_option, is_null_value, packed_type};
 
-/// Reads one message, and encodes it. Unknown names are errors. Of two equal names, the last
-/// counts.
+/// Reads one message, and encodes it. Unknown names are errors, and so is a field or a key that
+/// appears twice.
 pub fn read<'de, D: Deserializer<'de>>(
     descriptor: &MessageDescriptor,
     from: D,
 ) -> Result<Vec<u8>, D::Error> {
     message(descriptor, &Json::deserialize(from)?).map_err(D::Error::custom)
+}
+
+/// Parses JSON that is changed before it is [`read`]. Unlike `serde_json`, which keeps the last
+/// value, it rejects a name that appears twice in an object.
+pub fn parse(text: &[u8]) -> serde_json::Result<Value> {
+    untyped(serde_json::from_slice(text)?).map_err(serde_json::Error::custom)
+}
+
+fn untyped(json: Json) -> Result<Value, Wrong> {
+    Ok(match json {
+        Json::Null => Value::Null,
+        Json::Bool(flag) => flag.into(),
+        Json::Number(number) => number.into(),
+        Json::Text(text) => text.into(),
+        Json::List(elements) => elements.into_iter().map(untyped).collect::<Result<_, _>>()?,
+        Json::Object(members) => {
+            let mut object = Map::new();
+            for (name, json) in members {
+                if object.contains_key(&name) {
+                    return Err(Wrong::twice("name", &name));
+                }
+                object.insert(name, untyped(json)?);
+            }
+            object.into()
+        }
+    })
 }
 
 /// What is wrong, and where.
@@ -39,6 +67,10 @@ type Encoded = Result<Vec<u8>, Wrong>;
 impl Wrong {
     fn expected(what: impl fmt::Display) -> Self {
         format!("invalid value, expected {what}").into()
+    }
+
+    fn twice(what: &str, name: &str) -> Self {
+        format!("the {what} '{name}' appears twice").into()
     }
 
     fn inside(mut self, step: fmt::Arguments<'_>) -> Self {
@@ -67,7 +99,10 @@ fn message(descriptor: &MessageDescriptor, json: &Json) -> Encoded {
         && let Some(plain) = Plain::of(descriptor)
     {
         let rule = match plain {
-            Plain::Money => ", no separator of thousands, and only a currency after the amount",
+            Plain::Money => {
+                ", no separator of thousands, and a currency without a prefix such as k; for any \
+                 other currency, use an object with currencyCode, units and nanos"
+            }
             _ => "",
         };
         let expected = || Wrong::expected(format_args!("a string with {}{rule}", plain.expected()));
@@ -76,9 +111,9 @@ fn message(descriptor: &MessageDescriptor, json: &Json) -> Encoded {
     match WellKnown::of(descriptor) {
         None => fields(descriptor, object(json)?.iter()),
         Some(WellKnown::Any) => any(descriptor, object(json)?),
-        Some(WellKnown::Struct) => Ok(structure(object(json)?)),
-        Some(WellKnown::ListValue) => Ok(list_value(list(json)?)),
-        Some(WellKnown::Value) => Ok(any_value(json)),
+        Some(WellKnown::Struct) => structure(object(json)?),
+        Some(WellKnown::ListValue) => list_value(list(json)?),
+        Some(WellKnown::Value) => any_value(json),
         Some(WellKnown::Wrapper(kind)) => Field::plain(1, kind).encode(json),
         // A mask's text cannot have all paths, such as `line_1`.
         Some(WellKnown::FieldMask) if matches!(json, Json::Object(_)) => {
@@ -118,9 +153,13 @@ fn fields<'a>(
     members: impl Iterator<Item = &'a Member>,
 ) -> Encoded {
     let mut encoded = BTreeMap::new();
+    let mut given = BTreeSet::new();
     for (name, json) in members {
         let field = Field::named(descriptor, name);
         let field = field.ok_or_else(|| format!("unrecognized field name '{name}'"))?;
+        if !given.insert(field.number) {
+            return Err(Wrong::twice("field", name));
+        }
         if matches!(json, Json::Null) && !field.takes_null() {
             continue;
         }
@@ -298,7 +337,10 @@ fn entries(entry: &MessageDescriptor, members: &[Member]) -> Result<Vec<Vec<u8>>
             _ => ((whole(name).unwrap_or(0), ""), Json::Text(name.clone())),
         };
         let both = key.encode(&as_json).and_then(|key| Ok([key, value.encode(json)?].concat()));
-        sorted.insert(order, both.map_err(|wrong| wrong.inside(format_args!("[{name:?}]")))?);
+        let both = both.map_err(|wrong| wrong.inside(format_args!("[{name:?}]")))?;
+        if sorted.insert(order, both).is_some() {
+            return Err(Wrong::twice("key", name));
+        }
     }
     Ok(sorted.into_values().collect())
 }
@@ -366,27 +408,23 @@ fn bytes(text: &str) -> Encoded {
     engine.decode(text).map_err(|error| format!("invalid base64: {error}").into())
 }
 
-/// A UUID with or without its hyphens, or base64.
+/// The text of a UUID, or its 16 bytes in base64, or nothing.
 ///
-/// Hex digits and hyphens are valid base64 too. So a UUID that has lost a digit must be rejected
-/// here, or the module would get unrelated bytes.
+/// A mistyped UUID is often valid base64, and would reach the module as unrelated bytes.
 fn uuid(text: &str) -> Encoded {
-    /// A shorter text of hex digits may well be meant as base64.
-    const MISTYPED_BYTES_MIN: usize = 20;
-
-    let wrong = || Wrong::expected("a UUID such as 0192f0c1-7a8b-7cde-af00-112233445566");
-    let is_hex = text.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-');
-    let groups = || text.split('-').map(str::len);
-    if groups().eq([8, 4, 4, 4, 12]) || is_hex && groups().eq([32]) {
-        let id = u128::from_str_radix(&text.replace('-', ""), 16).ok().filter(|_| is_hex);
-        return Ok(id.ok_or_else(wrong)?.to_be_bytes().into());
+    if let Ok(id) = Uuid::try_parse(text) {
+        return Ok(id.into_bytes().into());
     }
 
-    let decoded = bytes(text);
-    if is_hex && text.len() >= MISTYPED_BYTES_MIN {
-        return decoded.ok().filter(|id| id.len() == 16).ok_or_else(wrong);
-    }
-    decoded
+    // The first 22 characters of a UUID would decode to 16 bytes.
+    let is_cut_off = text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
+        && text.bytes().any(|byte| byte.is_ascii_digit());
+    let id = bytes(text).ok().filter(|id| text.is_empty() || id.len() == 16 && !is_cut_off);
+    id.ok_or_else(|| {
+        Wrong::expected(
+            "a UUID such as 0192f0c1-7a8b-7cde-af00-112233445566, or 16 bytes in base64",
+        )
+    })
 }
 
 fn integer<T: TryFrom<i128> + fmt::Display>(json: &Json, [min, max]: [T; 2]) -> Result<T, Wrong> {
@@ -441,6 +479,9 @@ fn any(descriptor: &MessageDescriptor, members: &[Member]) -> Encoded {
     let url = text(&members[at].1)?;
     let inner = packed_type(descriptor, url)?;
     let others: Vec<_> = members[..at].iter().chain(&members[at + 1..]).collect();
+    if others.iter().any(|(name, _)| name == "@type") {
+        return Err(Wrong::twice("field", "@type"));
+    }
     let is_special = WellKnown::of(&inner).is_some();
     // Some libraries write a `value` for `Empty`, too.
     let may_have_value = is_special || inner.full_name() == "google.protobuf.Empty";
@@ -456,7 +497,7 @@ fn any(descriptor: &MessageDescriptor, members: &[Member]) -> Encoded {
 }
 
 /// `google.protobuf.Value`
-fn any_value(json: &Json) -> Vec<u8> {
+fn any_value(json: &Json) -> Encoded {
     let mut out = Vec::new();
     match json {
         Json::Null => encoding::int32::encode(1, &0, &mut out),
@@ -466,31 +507,36 @@ fn any_value(json: &Json) -> Vec<u8> {
         }
         Json::Text(text) => delimited(3, text.as_bytes(), &mut out),
         Json::Bool(flag) => encoding::bool::encode(4, flag, &mut out),
-        Json::Object(members) => delimited(5, &structure(members), &mut out),
-        Json::List(elements) => delimited(6, &list_value(elements), &mut out),
+        Json::Object(members) => delimited(5, &structure(members)?, &mut out),
+        Json::List(elements) => delimited(6, &list_value(elements)?, &mut out),
     }
-    out
+    Ok(out)
 }
 
 /// `google.protobuf.Struct`
-fn structure(members: &[Member]) -> Vec<u8> {
+fn structure(members: &[Member]) -> Encoded {
     let mut sorted = BTreeMap::new();
-    sorted.extend(members.iter().map(|(name, json)| (name, json)));
+    for (name, json) in members {
+        if sorted.insert(name, json).is_some() {
+            return Err(Wrong::twice("key", name));
+        }
+    }
+
     let mut out = Vec::new();
     for (name, json) in sorted {
         let mut entry = Vec::new();
         unless_empty(1, name.as_bytes(), &mut entry);
-        delimited(2, &any_value(json), &mut entry);
+        delimited(2, &any_value(json)?, &mut entry);
         delimited(1, &entry, &mut out);
     }
-    out
+    Ok(out)
 }
 
 /// `google.protobuf.ListValue`
-fn list_value(elements: &[Json]) -> Vec<u8> {
+fn list_value(elements: &[Json]) -> Encoded {
     let mut out = Vec::new();
     for json in elements {
-        delimited(1, &any_value(json), &mut out);
+        delimited(1, &any_value(json)?, &mut out);
     }
-    out
+    Ok(out)
 }

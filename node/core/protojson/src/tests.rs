@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
 
-use super::{InParts, Shown, read};
+use super::{InParts, Plans, Room, Shown, parse, read};
 
 const PROTO: &str = r#"
     syntax = "proto3";
@@ -30,6 +30,7 @@ const PROTO: &str = r#"
       repeated sint32 numbers = 12;
       optional bytes data = 13;
       oneof choice { M one = 14; M other = 15; }
+      bool if_absent = 16;
     }"#;
 
 static M: LazyLock<MessageDescriptor> = LazyLock::new(|| {
@@ -100,13 +101,43 @@ fn a_retry_has_the_same_bytes_after_an_upgrade() {
     for json in [
         r#"{"u":"7","i":-1,"f":0.1,"d":0,"maybe":0,"data":"","numbers":[0,-1,70000]}"#,
         r#"{"labels":{"":""},"children":{"0":{}},"extra":{"":[null,0,"",false,{}]}}"#,
-        r#"{"any":{"@type":"/M"},"items":[{},{"i":1,"i":"+02"}],"numbers":[],"data":"-_8"}"#,
+        r#"{"any":{"@type":"/M"},"items":[{},{"i":"+02"}],"numbers":[],"data":"-_8"}"#,
         r#"{"any":{"value":{},"@type":"/google.protobuf.Empty"},"values":[null],"d":"inf"}"#,
     ] {
         let mut from = serde_json::Deserializer::from_str(json);
         let before = DynamicMessage::deserialize(M.clone(), &mut from).unwrap();
         assert_eq!(encode(json).unwrap(), before.encode_to_vec(), "{json}");
     }
+}
+
+#[test]
+fn a_field_or_a_key_that_appears_twice_is_rejected() {
+    let plan = Plans::new(M.parent_pool()).of(&M);
+    let room = Room { values: usize::MAX, bytes: usize::MAX };
+    for (json, error) in [
+        (r#"{"i":1,"i":1}"#, "the field 'i'"),
+        (r#"{"i":null,"u":2,"\u0069":1}"#, "the field 'i'"),
+        (r#"{"ifAbsent":true,"if_absent":false}"#, "the field 'if_absent'"),
+        (r#"{"one":{"numbers":[],"numbers":[1]}}"#, "in one: the field 'numbers'"),
+        (r#"{"items":[{"if_absent":true,"ifAbsent":null}]}"#, "in items[0]: the field 'ifAbsent'"),
+        (r#"{"labels":{"a":"b","a":"c"}}"#, "in labels: the key 'a'"),
+        (r#"{"children":{"1":{},"01":{}}}"#, "in children: the key '01'"),
+        (r#"{"extra":{"a":[{"b":1,"b":2}]}}"#, "in extra: the key 'b'"),
+        (r#"{"any":{"@type":"/M","u":1,"u":2}}"#, "in any: the field 'u'"),
+        (r#"{"any":{"@type":"/M","@type":"/M"}}"#, "in any: the field '@type'"),
+    ] {
+        assert_eq!(encode(json), Err(format!("{error} appears twice")));
+        assert_eq!(plan.read(json.as_bytes(), room), None, "{json}");
+    }
+}
+
+#[test]
+fn parsing_differs_from_serde_json_only_for_a_repeated_name() {
+    let json = r#"{"a":[null,true,-1,18446744073709551615,0.1,"é"],"b":{"a":{}}}"#;
+    assert_eq!(parse(json.as_bytes()).unwrap().to_string(), json);
+
+    let error = parse(br#"[{"a":{"b":1,"b":2}}]"#).unwrap_err();
+    assert_eq!(error.to_string(), "the name 'b' appears twice");
 }
 
 #[test]

@@ -50,7 +50,7 @@ pub(crate) struct Args {
 }
 
 fn claims(text: &str) -> Result<Map<String, Value>, serde_json::Error> {
-    serde_json::from_str(text)
+    balsa_protojson::parse(text.as_bytes()).and_then(serde_json::from_value)
 }
 
 pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
@@ -81,8 +81,8 @@ fn call_step(args: &Args, terminal: &mut Terminal) -> Result<Value, Error> {
         let not_json =
             |why: String| failure(format!("the message is not JSON: {why}"), Exit::Usage);
         let decoded = text::decode(&bytes).map_err(|why| not_json(why.to_string()))?;
-        let request: Value =
-            serde_json::from_str(&decoded).map_err(|why| not_json(why.to_string()))?;
+        let request =
+            balsa_protojson::parse(decoded.as_bytes()).map_err(|why| not_json(why.to_string()))?;
         let member = if request.is_array() { "requests" } else { "request" };
         step[member] = request;
     }

@@ -62,16 +62,22 @@ fn no_part_of_an_amount_is_taken_for_its_currency() {
         "12 .50EUR|12 €50|1 1/2USD|5 million EUR|5 -10EUR|5 EUR-|5 USD CR|5 EUR 50",
         "5  EUR|5 EUR |5 EUR\n|25,000 SEK|25\u{a0}000 SEK|5 million euros|5 Mio. Euro",
         "5 million|5 k|5 M€|5 M EUR|5 Millionen Euro|5 miljoner kronor|5 EUR million|5 € 50",
+        "5 kEUR|5 KEUR|5 MEUR|5 TEUR|5 MSEK|5 mBTC|5 keur|5 kusd|5 keuros|5 EURk|5 EURM|5 KUSDT",
+        "5 k€|5 €m|5 T€|5 $M|5 K|5 MIO|5 tkr|5 MioEUR|5 thousand dollars|5 millisats",
     ] {
         assert_rejects("money", texts, "no separator of thousands");
     }
 }
 
 #[test]
+fn a_mistyped_code_is_no_currency() {
+    let texts = "5 eur|5 Eur|5 EU|5 E|5 EUR.|5 EUR1|5 E-R|5 ЕUR|5 EURUSD|5 €€";
+    assert_rejects("money", texts, "use an object with currencyCode");
+}
+
+#[test]
 fn a_currency_need_not_be_in_iso_4217() {
-    let currencies = "EUR|USDT|eur|X|1INCH|1000SATS|API3|USDC.e|BTC-PERP|gold_coin|€|$|R$|kr.|円|";
-    let names = "loyalty points|US dollars|USDC (Polygon)|Season 2 tokens|Miles & More|millisats|K";
-    for currency in currencies.split('|').chain(names.split('|')) {
+    for currency in "EUR|KRW|BTC|USDT|€|$|£|₹|points|loyalty points|gold coins|".split('|') {
         let meaning = json!({ "currencyCode": currency, "units": 5 });
         assert_reads("money", &format!("5 {currency}"), meaning);
     }
@@ -86,14 +92,31 @@ fn a_uuid_is_not_taken_for_base64() {
     assert_reads("id", "0192f0c1-7a8b-7cde-af00-112233445566", base64);
     assert_reads("id", "0192F0C17A8B7CDEAF00112233445566", base64);
     assert_reads("id", "AAAAAAAAAAAAAAAAAAAAAA", "00000000-0000-0000-0000-000000000000");
-    assert_eq!(encode("id", "abcd").unwrap()[2..], [0x69, 0xb7, 0x1d]);
+    assert_reads("id", "{0192f0c1-7a8b-7cde-af00-112233445566}", base64);
+    assert_reads("id", "urn:uuid:0192f0c1-7a8b-7cde-af00-112233445566", base64);
+    assert_eq!(encode("id", ""), Ok(Vec::new()));
 
     for texts in [
+        "0192f0c17a8b7cdeaf0011223344556g|O192f0c1-7a8b-7cde-af00-112233445566|abcd",
+        "0192f0c1_7a8b_7cde_af00_112233445566|0192f0c1-7a8b-7cde-af00-1122334455667",
+        " 0192f0c1-7a8b-7cde-af00-112233445566|AZLwwXqLfN6vABEiM0RV",
         "0192f0c1-7a8b-7cde-af00-11223344556|0192f0c1-7a8b-7cde-af00",
         "0192f0c17a8b7cdeaf0011223344556",
         "0192f0c17-a8b-7cde-af00-112233445566|+192f0c1-7a8b-7cde-af00-112233445566",
     ] {
         assert_rejects("id", texts, "expected a UUID");
+    }
+}
+
+#[test]
+fn a_uuid_with_a_wrong_missing_or_added_character_is_rejected() {
+    for id in ["0192f0c1-7a8b-7cde-af00-112233445566", "0192f0c17a8b7cdeaf00112233445566"] {
+        for at in 1..id.len() {
+            let (start, end) = id.split_at(at);
+            let rest = &end[1..];
+            let texts = format!("{start}|{start}{rest}|{start}g{rest}|{start}0{end}");
+            assert_rejects("id", &texts, "expected a UUID");
+        }
     }
 }
 

@@ -126,13 +126,13 @@ async fn json_passes_protobufs_conformance_tests() {
     compile.args(["--python_out=.", "conformance.proto"]);
     run(compile).await.ends(0);
 
-    runner.args(["--enforce_recommended", "--failure_list", &format!("{HERE}/failures.txt")]);
+    runner.arg("--enforce_recommended");
     runner.arg(python).arg(format!("{HERE}/testee.py")).arg(cluster.nodes[0].address());
     runner.env("PYTHONPATH", cluster.dir()).current_dir(cluster.dir()).kill_on_drop(true);
     // Each of its calls has a timeout.
     let ran = runner.output().await.unwrap();
     let said = String::from_utf8_lossy(&ran.stderr);
-    assert!(ran.status.success() && said.contains("PASSED: 1375 successes"), "{said}");
+    assert!(ran.status.success() && said.contains("PASSED: 1381 successes"), "{said}");
 }
 
 #[tokio::test]

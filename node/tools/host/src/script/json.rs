@@ -20,7 +20,7 @@ pub(super) struct Members {
 
 impl Members {
     pub(super) fn parse(line: &str) -> Result<Self, String> {
-        match serde_json::from_str(line) {
+        match balsa_protojson::parse(line.as_bytes()) {
             Ok(Value::Object(left)) => Ok(Self { left, known: Vec::new() }),
             Ok(_) => Err(r#"a step is an object, such as {"advance":"1s"}"#.into()),
             Err(error) if error.is_eof() => {

@@ -57,13 +57,14 @@ pub(super) fn takes_text(field: &FieldDescriptor) -> bool {
     (is_well_known(&message) && is_text) || wrapped(&message).is_some()
 }
 
-/// Sets `field` or `field.field` to a text of the URL, or appends that to a list.
+/// Sets `field` or `field.field` to a text of the URL, or appends that to a list. Returns
+/// whether that has replaced another value.
 pub(crate) fn set(
     mut message: &mut Map<String, Value>,
     descriptor: &MessageDescriptor,
     path: &str,
     text: &str,
-) -> Result<(), String> {
+) -> Result<bool, String> {
     let fields = resolve(descriptor, path)?;
     let (field, outer) = fields.split_last().expect("a path has at least one name");
     for outer in outer {
@@ -74,19 +75,25 @@ pub(crate) fn set(
     if field.is_list() {
         let list = slot(message, field, Value::Array(Vec::new())).as_array_mut();
         list.ok_or_else(|| format!("{} is not a list", field.name()))?.push(value);
-    } else {
-        *slot(message, field, Value::Null) = value;
+        return Ok(false);
     }
-    Ok(())
+
+    let slot = slot(message, field, Value::Null);
+    let replaces = !slot.is_null() && *slot != value;
+    *slot = value;
+    Ok(replaces)
 }
 
-/// The value of a field, for which the body can use either name.
+/// The value of a field, for which the body can use either name. If it uses both, both stay, and
+/// the request is rejected when it is read.
 fn slot<'a>(
     message: &'a mut Map<String, Value>,
     field: &FieldDescriptor,
     empty: Value,
 ) -> &'a mut Value {
-    if let Some(value) = message.remove(field.name()) {
+    if !message.contains_key(field.json_name())
+        && let Some(value) = message.remove(field.name())
+    {
         message.insert(field.json_name().to_owned(), value);
     }
     let slot = message.entry(field.json_name()).or_insert(Value::Null);
@@ -113,27 +120,49 @@ fn value(kind: &Kind, text: &str) -> Value {
     }
 }
 
-/// Removes what is not a field, at all levels.
+/// Removes what is not a field.
 pub(super) fn drop_unknown(object: &mut Map<String, Value>, message: &MessageDescriptor) {
+    object.retain(|name, _| kind_of(message, name).is_some());
+}
+
+/// Of a field that has both of its names, keeps the one in the `.proto`, unless that is null.
+pub(super) fn drop_second_names(object: &mut Map<String, Value>, message: &MessageDescriptor) {
+    for field in message.fields().filter(|field| field.name() != field.json_name()) {
+        if let Some(value) = object.get(field.name()) {
+            let dropped = if value.is_null() { field.name() } else { field.json_name() };
+            object.remove(dropped);
+        }
+    }
+}
+
+/// Changes the object of a message, and those of all messages in it.
+pub(super) fn at_all_levels(
+    object: &mut Map<String, Value>,
+    message: &MessageDescriptor,
+    change: fn(&mut Map<String, Value>, &MessageDescriptor),
+) {
     if is_well_known(message) && message.name() != "Empty" {
         return;
     }
-    object.retain(|name, value| {
-        let kind = match message.is_map_entry() {
-            true => Some(message.map_entry_value_field().kind()),
-            false => find(message, name).ok().map(|field| field.kind()),
+    change(object, message);
+
+    for (name, value) in object {
+        let Some(Kind::Message(inner)) = kind_of(message, name) else { continue };
+        let values = match value {
+            Value::Array(list) => &mut list[..],
+            one => std::slice::from_mut(one),
         };
-        let kind = kind.or_else(|| Some(message.get_extension_by_json_name(name)?.kind()));
-        if let Some(Kind::Message(inner)) = &kind {
-            let values = match value {
-                Value::Array(list) => &mut list[..],
-                one => std::slice::from_mut(one),
-            };
-            values
-                .iter_mut()
-                .filter_map(Value::as_object_mut)
-                .for_each(|it| drop_unknown(it, inner));
+        for object in values.iter_mut().filter_map(Value::as_object_mut) {
+            at_all_levels(object, &inner, change);
         }
-        kind.is_some()
-    });
+    }
+}
+
+/// What a member of a message's object is. For a map, `message` is its entry.
+fn kind_of(message: &MessageDescriptor, name: &str) -> Option<Kind> {
+    if message.is_map_entry() {
+        return Some(message.map_entry_value_field().kind());
+    }
+    let own = find(message, name).ok().map(|field| field.kind());
+    own.or_else(|| Some(message.get_extension_by_json_name(name)?.kind()))
 }

@@ -121,6 +121,7 @@ pub(crate) struct Call {
     fields: Vec<(String, String)>,
     pub(crate) is_gateway: bool,
     mask: Option<masks::Derived>,
+    is_webhook: bool,
     /// Whether the body has any number of requests.
     pub(crate) is_stream: bool,
 }
@@ -222,6 +223,7 @@ impl Binding {
             fields,
             is_gateway: self.is_gateway,
             mask: self.mask.clone(),
+            is_webhook: false,
             is_stream: self.method.client_streaming,
         })
     }
@@ -292,10 +294,11 @@ fn may_call(verb: &http::Method, method: &Method) -> bool {
 
 impl Call {
     /// A webhook's request to a REST path, or else to the `path` of its method. Senders add members
-    /// to their JSON at any time, so unknown ones are ignored, as by a gateway.
+    /// to their JSON at any time, so unknown ones are ignored, as by a gateway. A field may also
+    /// appear twice, since the module's author cannot change what is sent.
     pub(crate) fn of_webhook(rest: Option<Self>, path: &str) -> Self {
         let whole = || Self { method: path.into(), body: "*".into(), ..Self::default() };
-        Self { is_gateway: true, ..rest.unwrap_or_else(whole) }
+        Self { is_gateway: true, is_webhook: true, ..rest.unwrap_or_else(whole) }
     }
 
     /// What the body is in a request of this type.
@@ -321,7 +324,10 @@ impl Call {
         let invalid = |why: String| failure(Reason::InvalidMessage, &why);
         let mut message = Map::new();
         if !self.body.is_empty() && !body.is_empty() {
-            let body = serde_json::from_slice::<Value>(body);
+            let body = match self.is_webhook {
+                true => serde_json::from_slice(body),
+                false => balsa_protojson::parse(body),
+            };
             match body.map_err(|error| invalid(format!("the body is not JSON: {error}")))? {
                 Value::Object(all) if self.body == "*" => message = all,
                 // Such as a `ListValue`, or a wrapper.
@@ -336,12 +342,12 @@ impl Call {
         // Before the URL adds fields to those of the body.
         let derived = self.mask.as_ref().map(|mask| (mask, mask.paths(message.get(&self.body))));
         if self.is_gateway {
-            fields::drop_unknown(&mut message, input);
+            fields::at_all_levels(&mut message, input, fields::drop_unknown);
         }
-        let is_used = |name: &str| !self.is_gateway || fields::resolve(input, name).is_ok();
-        for (name, value) in query.iter().filter(|(name, _)| is_used(name)).chain(&self.fields) {
-            fields::set(&mut message, input, name, value).map_err(invalid)?;
+        if self.is_webhook {
+            fields::at_all_levels(&mut message, input, fields::drop_second_names);
         }
+        self.add_url(&mut message, query, input).map_err(invalid)?;
         if let Some((mask, paths)) = derived.filter(|(mask, _)| !mask.is_in(&message)) {
             mask.set(&mut message, &paths.map_err(invalid)?);
         }
@@ -350,5 +356,28 @@ impl Call {
             None => serde_json::to_vec(&message),
         };
         Ok(json.expect("its keys are text").into())
+    }
+
+    /// Adds the fields of the path, which replace those of the body, and the fields of the query.
+    fn add_url(
+        &self,
+        message: &mut Map<String, Value>,
+        query: &[(String, String)],
+        input: &MessageDescriptor,
+    ) -> Result<(), String> {
+        for (name, value) in &self.fields {
+            fields::set(message, input, name, value)?;
+        }
+
+        let is_used = |name: &str| !self.is_gateway || fields::resolve(input, name).is_ok();
+        for (name, value) in query.iter().filter(|(name, _)| is_used(name)) {
+            if fields::set(message, input, name, value)? {
+                return Err(format!(
+                    "the field '{name}' appears twice: as a parameter, and with another value in \
+                     the URL or in the body"
+                ));
+            }
+        }
+        Ok(())
     }
 }

@@ -44,7 +44,7 @@ async fn fields_are_in_the_path_the_query_and_the_body() {
         (
             "PUT",
             "/v1/books/a?shelf_mark=x",
-            r#"{"shelf_mark": "y"}"#,
+            r#"{"name": "b", "shelf_mark": "x"}"#,
             json!({"name": "books/a", "shelfMark": "x"}),
         ),
     ] {
@@ -54,6 +54,54 @@ async fn fields_are_in_the_path_the_query_and_the_body() {
     let methods = server.fake.commands().into_iter().map(|command| command.method);
     let expected = ["Put", "Put", "Archive", "Put"].map(|name| format!("/shelf.v1.Shelf/{name}"));
     assert_eq!(methods.collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test]
+async fn a_field_that_appears_twice_is_rejected() {
+    let server = server().await;
+    for (verb, path, body) in [
+        ("POST", "/shelf.v1.Shelf/Put", r#"{"lent": true, "lent": false}"#),
+        ("PUT", "/v1/books/a", r#"{"next": {"lent": true, "lent": false}}"#),
+        ("PUT", "/v1/books/a", r#"{"shelf_mark": "x", "shelfMark": "y"}"#),
+        ("PUT", "/v1/books/a?shelfMark=x", r#"{"shelf_mark": "x", "shelfMark": "y"}"#),
+        ("PUT", "/v1/books/a?shelfMark=x", r#"{"shelf_mark": "y"}"#),
+        ("POST", "/v1/books/a/next?next.name=b", r#"{"name": "c"}"#),
+        ("GET", "/v1/books/a?name=b", ""),
+        ("GET", "/v1/books/a?next.shelf_mark=x&next.shelfMark=y", ""),
+        ("GET", "/shelf.v1.Shelf/Get?pages=1&pages=2", ""),
+        ("GET", "/shelf.v1.Shelf/Get?message=%7B%7D&message=", ""),
+    ] {
+        let reply = curl(&server, verb, path, JSON, body).await;
+        assert_eq!(reply.failure(), failure(400, "invalid_argument", "INVALID_MESSAGE"), "{path}");
+        assert!(reply.json()["message"].to_string().contains("appears twice"), "{reply:?}");
+    }
+    assert!(server.fake.commands().is_empty() && server.fake.queries().is_empty());
+}
+
+#[tokio::test]
+async fn a_post_to_a_method_rejects_only_the_parameters_that_name_its_fields() {
+    let server = server().await;
+    let put = async |query: &str, kind: &str, body: &'static str| {
+        let path = format!("/shelf.v1.Shelf/Put?{query}");
+        curl(&server, "POST", &path, &[("content-type", kind)], body).await
+    };
+
+    let queries =
+        "lent=true lent a=1&shelf_mark=x shelfMark=x Shelf-Mark=x next.lent=1 tags%5B%5D=x";
+    for query in queries.split(' ') {
+        for (kind, body) in [
+            ("application/json", "{}"),
+            ("application/proto", ""),
+            ("application/grpc-web", "\0\0\0\0\0"),
+        ] {
+            let reply = format!("{:?}", put(query, kind, body).await);
+            assert!(reply.replace("%20", " ").contains("names the field"), "{query}: {reply}");
+        }
+    }
+    assert!(server.fake.commands().is_empty());
+
+    let others = put("utm_source=a&_=1&_name=b&names=c&a.name=d&%ff", "application/json", "{}");
+    assert_eq!(called(&others.await), json!({}));
 }
 
 #[tokio::test]

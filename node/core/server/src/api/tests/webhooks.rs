@@ -71,6 +71,9 @@ async fn a_command_has_only_what_is_signed() {
     let large = format!(r#"{{"isSet": true, "more": "{}"}}"#, "x".repeat(1 << 20));
     for (path, body, request) in [
         ("/hook?is_set=true&%ff", "{}", &b""[..]),
+        ("/desk.Desk/Hook?is_set=true", "{}", &b""[..]),
+        ("/hook", r#"{"isSet": false, "isSet": true, "is_set": null}"#, &b"\x08\x01"[..]),
+        ("/hook", r#"{"isSet": false, "is_set": true}"#, &b"\x08\x01"[..]),
         ("/hook", large.as_str(), &b"\x08\x01"[..]),
         ("/desk.Desk/Raw", "a=1", &b"\x0a\x03a/b\x12\x03a=1"[..]),
     ] {

@@ -195,7 +195,7 @@ impl<B: Backend + AdminBackend> WebApi<B> {
                 (Some(format).filter(|_| fits), Source::Rest(call, query))
             }
             (None, &Method::GET) => (Format::in_query(&query), Source::Query { query, is_stream }),
-            (None, &Method::POST) => (format, Source::Body),
+            (None, &Method::POST) => (format, Source::Body(query)),
             _ => {
                 let verbs = if kind == MethodKind::Query { "GET, POST" } else { "POST" };
                 return Ok(not_allowed(text(StatusCode::OK, HELP.into()), verbs));

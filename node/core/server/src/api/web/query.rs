@@ -6,7 +6,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::Uri;
 use percent_encoding::percent_decode;
-use prost_reflect::MessageDescriptor;
+use prost_reflect::{FieldDescriptor, MessageDescriptor};
 use tonic::Status;
 
 use crate::api::schema::fields;
@@ -51,8 +51,9 @@ impl Query {
         let is_strict = !has_message && self.get("connect").is_none();
         let fields = self.texts(|name| {
             let first = name.split('.').next().unwrap_or(name);
+            let is_misspelt = || field_named_by(input, name).is_some() || resembles(input, first);
             let is_meant = fields::find(input, first).is_ok()
-                || is_strict && (resembles(input, first) || is_stream && !name.starts_with('_'));
+                || is_strict && (is_misspelt() || is_stream && !name.starts_with('_'));
             is_meant && !CONNECT.contains(&name)
         })?;
         match fields.first().filter(|_| has_message) {
@@ -62,6 +63,22 @@ impl Query {
             }
             None => Ok(fields),
         }
+    }
+
+    /// Fails if a parameter names a field of a request that is all in the body. To ignore
+    /// `?ifAbsent=true` would turn a command into another one.
+    pub(super) fn expect_no_field_of(&self, input: &MessageDescriptor) -> Result<(), Status> {
+        for (name, _) in &self.0 {
+            if let Some(field) = field_named_by(input, &String::from_utf8_lossy(name)) {
+                let why = format!(
+                    "a parameter of the URL names the field {}, but a POST takes all fields from \
+                     its body; move it there",
+                    field.json_name()
+                );
+                return Err(failure(Reason::InvalidMessage, &why));
+            }
+        }
+        Ok(())
     }
 
     /// The chosen parameters, without those by which Google's clients ask for JSON.
@@ -76,6 +93,10 @@ impl Query {
 
     /// The message of a Connect request. Without one, it is empty.
     pub(super) fn message(&self) -> Result<Bytes, Status> {
+        if self.0.iter().filter(|(name, _)| name == b"message").count() > 1 {
+            return Err(failure(Reason::InvalidMessage, "`message` appears twice in the URL"));
+        }
+
         let message = self.get("message").unwrap_or_default();
         if self.get("base64") != Some(b"1") {
             return Ok(Bytes::copy_from_slice(message));
@@ -91,6 +112,23 @@ impl Query {
 fn text(bytes: &[u8]) -> Result<&str, Status> {
     std::str::from_utf8(bytes).map_err(|error| {
         failure(Reason::InvalidMessage, &format!("the URL's query is not UTF-8: {error}"))
+    })
+}
+
+/// The field that a parameter such as `page_size`, `PageSize`, `page.size` or `tags[]` means.
+fn field_named_by(message: &MessageDescriptor, parameter: &str) -> Option<FieldDescriptor> {
+    let name = parameter.split(['.', '[']).next().unwrap_or(parameter);
+    let exact = fields::find(message, name).ok();
+    // Clients add such names to bypass caches.
+    if exact.is_some() || name.starts_with('_') {
+        return exact;
+    }
+
+    let letters = || name.bytes().filter(|byte| !b"_-".contains(byte));
+    message.fields().find(|field| {
+        let own = field.name().bytes().filter(|byte| *byte != b'_');
+        own.map(|byte| byte.to_ascii_lowercase())
+            .eq(letters().map(|byte| byte.to_ascii_lowercase()))
     })
 }
 

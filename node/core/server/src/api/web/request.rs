@@ -29,12 +29,10 @@ use crate::transport::{Charge, Share, Usage};
 
 /// Where the message of a request is.
 pub(super) enum Source {
-    Body,
+    /// In the body alone: the query must not name a field.
+    Body(Query),
     /// In the parameter `message`, or each field in a parameter.
-    Query {
-        query: Query,
-        is_stream: bool,
-    },
+    Query { query: Query, is_stream: bool },
     /// Fields in the path, in the query and in the body.
     Rest(rest::Call, Query),
 }
@@ -70,7 +68,11 @@ pub(super) fn to_grpc(
         headers.remove("grpc-encoding");
     }
     let has_prefixes = matches!(format.protocol, Protocol::ConnectStream | Protocol::GrpcWeb);
-    if has_prefixes && !(format.is_json || body_is_gzip || frame_is_gzip) {
+    let checked = match &source {
+        Source::Body(query) => query.expect_no_field_of(input.descriptor()),
+        _ => Ok(()),
+    };
+    if has_prefixes && checked.is_ok() && !(format.is_json || body_is_gzip || frame_is_gzip) {
         // As in gRPC. It can be larger than messages that are converted: a pushed module.
         return Ok(request.map(|body| Either::Right(body.boxed_unsync())));
     }
@@ -79,8 +81,10 @@ pub(super) fn to_grpc(
     let mut reader = Reader { format, input, body_is_gzip, frame_is_gzip, charge };
     Ok(request.map(|body| {
         let framed = async move {
+            // Only a caller that is allowed learns what the fields are.
+            checked?;
             let message = match source {
-                Source::Body => reader.of_body(body).await?,
+                Source::Body(_) => reader.of_body(body).await?,
                 Source::Query { query, is_stream } => reader.of_query(&query, is_stream).await?,
                 Source::Rest(call, query) if call.is_stream => {
                     return reader.of_stream(call, &query, body).await.map(Frame::data);
