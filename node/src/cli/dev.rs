@@ -20,7 +20,7 @@ use balsa_engine::wasm::Inspection;
 use balsa_project::build::Build;
 use balsa_project::inputs::Inputs;
 use balsa_project::sources::Sources;
-use balsa_project::{Language, typescript, upgrade, validation};
+use balsa_project::{Language, typescript, upgrade};
 use balsa_protocol::Stage;
 use balsa_protocol::admin::{ModulePushRequest, StageKind};
 use balsa_protocol::command::Activation;
@@ -138,10 +138,7 @@ async fn follow_module(
             error.to_string().lines().for_each(|line| log.say(line));
         }
         // After the build, so that they do not scroll away. Each is said once.
-        let mut warnings = upgrade::warnings(project);
-        if let Ok(module) = Inspection::of(&active) {
-            warnings.extend(validation::warning_of_module(&module.methods));
-        }
+        let warnings = upgrade::warnings(project);
         let new = warnings.iter().filter(|warning| !warned.contains(*warning));
         new.for_each(|warning| log.say(&format!("warning: {warning}")));
         warned = warnings;

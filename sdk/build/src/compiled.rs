@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use prost_types::FileDescriptorSet;
 use protox::Compiler;
 use protox::file::{ChainFileResolver, GoogleFileResolver};
-use protox::prost_reflect::{DescriptorPool, MethodDescriptor};
+use protox::prost_reflect::DescriptorPool;
 
 use crate::descriptors::Descriptors;
 use crate::error::Error;
 use crate::project::Settings;
 use crate::sources::Directory;
 use crate::table::Table;
-use crate::{client, google, metadata};
+use crate::{client, google, metadata, validation};
 
 /// In `queries`: all served methods with a REST path for GET.
 const ALL_GETS: &str = "GET";
@@ -28,8 +28,6 @@ pub(crate) struct Compiled {
     /// The names of the files of the module's own API.
     pub(crate) described: BTreeSet<String>,
     pub(crate) table: Table,
-    /// The served methods, as they are written.
-    pub(crate) methods: Vec<MethodDescriptor>,
     /// The full names of the services that the module calls.
     pub(crate) called: Vec<String>,
     /// The section `balsa.module`, without name and version.
@@ -102,6 +100,7 @@ impl Compiled {
             of_module.encode(&own),
             of_callees.encode(&BTreeSet::new()),
         );
-        Ok(Self { pool, all, descriptors, described, table, methods, called, metadata, read })
+        validation::expect_enforced(&methods, settings)?;
+        Ok(Self { pool, all, descriptors, described, table, called, metadata, read })
     }
 }

@@ -21,7 +21,8 @@
 //! `[package.metadata.balsa]` in a module's `Cargo.toml` can give the module another `name` than
 //! that of its package, list more `queries`, and leave out the `comments` of its descriptors.
 //! Google's common imports need no copy. Each service `S` in the files that it lists as `clients`
-//! gets a type `SClient`, which calls its unary methods.
+//! gets a type `SClient`, which calls its unary methods. Rules of `buf.validate` are an error,
+//! unless it has `validation = "in-code"`.
 //!
 //! The method table lists the methods of all services of the given files, in order of definition;
 //! a file comes after its imports. Services of files that are only imported are not served. The
@@ -48,6 +49,7 @@ mod table;
 mod tests;
 #[doc(hidden)]
 pub mod typescript;
+mod validation;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -60,7 +62,6 @@ use names::Names;
 use project::{Files, Settings};
 use prost_build::Module;
 use prost_types::FileDescriptorProto;
-use protox::prost_reflect::MethodDescriptor;
 
 /// Stack of the module in linear memory. Each call pays for the memory that it touches. With Rust's
 /// default of 1 MiB, that costs more than a put.
@@ -93,7 +94,8 @@ pub fn generate(
     includes: &[impl AsRef<Path>],
     out_dir: &Path,
 ) -> Result<Vec<PathBuf>, Error> {
-    let settings = Settings::default();
+    // There is no manifest in which the author could say so.
+    let settings = Settings { validates_in_code: true, ..Settings::default() };
     write(&settings, Compiled::new(&settings, protos, includes)?, out_dir)
 }
 
@@ -107,8 +109,6 @@ pub fn generate_project(project: &Path, out_dir: &Path) -> Result<Vec<PathBuf>, 
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Api {
-    /// The methods, as they are written.
-    pub methods: Vec<MethodDescriptor>,
     /// The files whose services are not served, though no setting says so.
     pub overlooked: Vec<PathBuf>,
 }
@@ -124,9 +124,8 @@ pub fn generate_api(project: &Path, out_dir: &Path, sdk_version: &str) -> Result
     let Files { served, overlooked } = Files::find(&folder, settings)?;
     let served: Vec<_> = served.iter().map(|file| folder.join(file)).collect();
     let compiled = Compiled::new(settings, &served, &[folder])?;
-    let methods = compiled.methods.clone();
     write(settings, compiled, out_dir)?;
-    Ok(Api { methods, overlooked })
+    Ok(Api { overlooked })
 }
 
 /// Returns the files read.

@@ -26,6 +26,8 @@ pub(crate) struct Settings {
     pub(crate) clients: Vec<String>,
     /// Whether the descriptors have comments.
     pub(crate) comments: bool,
+    /// Whether the module's code checks the rules of `buf.validate` and `validate.rules`.
+    pub(crate) validates_in_code: bool,
     /// No setting: the version of the SDK that the module is built with.
     pub(crate) sdk_version: String,
 }
@@ -38,6 +40,7 @@ impl Default for Settings {
             protos: Vec::new(),
             clients: Vec::new(),
             comments: true,
+            validates_in_code: false,
             sdk_version: SDK_VERSION.into(),
         }
     }
@@ -82,9 +85,13 @@ impl Settings {
                     settings.comments =
                         value.as_bool().ok_or_else(|| wrong("must be true or false"))?;
                 }
+                "validation" if value.as_str() == Some("in-code") => {
+                    settings.validates_in_code = true
+                }
+                "validation" => return Err(wrong("must be \"in-code\", or be left out")),
                 _ => {
-                    let why = "is unknown; there are `name`, `queries`, `protos`, `clients` and \
-                               `comments`";
+                    let why = "is unknown; there are `name`, `queries`, `protos`, `clients`, \
+                               `comments` and `validation`";
                     return Err(wrong(why));
                 }
             }

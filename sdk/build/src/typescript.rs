@@ -33,8 +33,6 @@ pub struct Generated {
     pub metadata: Vec<u8>,
     /// The files whose services are not served, though no setting says so.
     pub overlooked: Vec<PathBuf>,
-    /// The served methods, as they are written.
-    pub methods: Vec<MethodDescriptor>,
 }
 
 /// Compiles the folder `proto` of a project. The other arguments are from its `package.json`.
@@ -61,12 +59,12 @@ pub fn generate(
     }
     let web = web::Web(&code).to_string();
     let code = code.to_string();
-    let Compiled { metadata, all, methods, .. } = compiled;
+    let Compiled { metadata, all, .. } = compiled;
     let mut metadata = crate::metadata::with_edition(metadata);
     string::encode(2, settings.name.as_ref().unwrap_or(name), &mut metadata);
     string::encode(3, version, &mut metadata);
     let descriptors = all.encode(&BTreeSet::new());
-    Ok(Generated { code, web, descriptors, metadata, overlooked, methods })
+    Ok(Generated { code, web, descriptors, metadata, overlooked })
 }
 
 struct Code<'a> {

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use balsa_project::generate::Code;
-use balsa_project::validation;
 use serde_json::json;
 
 use crate::common::{Error, Exit, Terminal};
@@ -27,9 +26,6 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
              to choose, list `protos` under {settings}",
             file.display()
         ));
-    }
-    if let Some(warning) = validation::warning(code.api.methods.iter()) {
-        terminal.note(&format!("warning: {warning}"));
     }
 
     if !args.check {

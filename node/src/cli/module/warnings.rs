@@ -2,11 +2,10 @@
 
 use balsa_engine::inspect::key_names::KeyNames;
 use balsa_engine::wasm::{MethodKind, Module};
-use balsa_project::validation;
 use balsa_server::api::{RestPaths, problems_of_options};
 
-/// What the author may not have meant: commands that sound like queries, REST rules and
-/// options that cannot work, and validation rules.
+/// What the author may not have meant: commands that sound like queries, and REST rules and
+/// options that cannot work.
 pub(super) fn warnings(module: &Module) -> Vec<String> {
     let commands = module.methods().iter().filter(|method| method.kind == MethodKind::Command);
     let suspects = commands.filter(|method| {
@@ -21,7 +20,6 @@ pub(super) fn warnings(module: &Module) -> Vec<String> {
         )
     };
     let problems = RestPaths::of(module).problems.into_iter().chain(problems_of_options(module));
-    let problems = problems.chain(validation::warning_of_module(module.methods()));
     let problems =
         problems.chain(KeyNames::new(module.declaration(), module.descriptors()).problems);
     suspects.map(|method| warn(&method.path)).chain(problems).collect()

@@ -1,8 +1,6 @@
-//! The warning that rules of validation are not enforced.
+//! Rules of validation, which Balsa does not enforce.
 
 use std::fs;
-
-use balsa_build::typescript;
 
 use super::*;
 
@@ -26,8 +24,8 @@ const SHOP: &str = r#"package shop;
     message Item { uint32 count = 1 [(validate.rules) = true]; Item part = 2; }
     message Unused { string id = 1 [(buf.validate.field) = true]; }
     service Shop { rpc Put(Order) returns (Order); }"#;
-const WARNING: &str = "warning: rules of buf.validate and validate.rules are not enforced, so the \
-    module's code must check: Item (count), Order (as a whole, payer, id)\n";
+const RULES: &str = "does not enforce the rules of buf.validate and validate.rules in Item (count), \
+    Order (as a whole, payer, id). Check them in the module's code";
 
 /// With the manifest of either language.
 fn project(manifest: &str, text: &str) -> tempfile::TempDir {
@@ -41,29 +39,37 @@ fn project(manifest: &str, text: &str) -> tempfile::TempDir {
     project
 }
 
+fn module(command: &str, project: &tempfile::TempDir) -> Ran {
+    Shell::new(&["module", command, "--path", project.path().to_str().unwrap()]).run()
+}
+
 #[test]
-fn generate_names_the_rules_in_both_languages() {
-    for (manifest, text) in [("Cargo.toml", ""), ("package.json", r#"{"name":"a","version":"1"}"#)]
-    {
+fn rules_fail_the_build_in_both_languages() {
+    for (manifest, text, place) in [
+        ("Cargo.toml", "", "[package.metadata.balsa]"),
+        ("package.json", r#"{"name":"a","version":"1"}"#, "\"balsa\""),
+    ] {
         let project = project(manifest, text);
-        let shell = Shell::new(&["module", "generate", "--path", project.path().to_str().unwrap()]);
-        assert_eq!(shell.run().exits(Exit::Ok).err, WARNING);
+        fs::create_dir_all(project.path().join("src/proto")).unwrap();
+        let remedy = format!("set `validation` to \"in-code\" under {place} in {manifest}");
+
+        for command in ["generate", "build"] {
+            let err = module(command, &project).exits(Exit::Usage).err;
+            assert!(err.contains(RULES) && err.contains(&remedy), "{err}");
+        }
     }
 }
 
 #[test]
-fn a_check_names_the_rules_and_passes() {
-    let project = project("package.json", "");
-    let label = (&"a".to_owned(), &"1".to_owned());
-    let generated = typescript::generate(project.path(), label, &toml::Table::new()).unwrap();
-    let section: Vec<_> = generated.metadata.iter().map(|byte| format!("\\{byte:02x}")).collect();
-    let wasm = wat::parse_str(format!(
-        r#"(module (memory (export "memory") 1) (func (export "balsa_abi_1"))
-            (func (export "balsa_call") (param i32 i32) (result i32) unreachable)
-            (@custom "balsa.module" "{}"))"#,
-        section.concat()
-    ));
-    let shell = Shell::new(&["module", "check", "m.wasm"]).file("m.wasm", &wasm.unwrap());
-    let ran = shell.run().exits(Exit::Ok);
-    assert!(ran.text().contains(WARNING), "{}", ran.text());
+fn an_author_can_say_that_the_code_checks_the_rules() {
+    for (manifest, text) in [
+        ("Cargo.toml", "package.metadata.balsa.validation = 'in-code'"),
+        ("package.json", r#"{"name":"a","version":"1","balsa":{"validation":"in-code"}}"#),
+    ] {
+        assert_eq!(module("generate", &project(manifest, text)).exits(Exit::Ok).err, "");
+
+        let mistyped = project(manifest, &text.replace("in-code", "on"));
+        let err = module("generate", &mistyped).exits(Exit::Usage).err;
+        assert!(err.contains("must be \"in-code\""), "{err}");
+    }
 }

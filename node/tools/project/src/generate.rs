@@ -81,8 +81,7 @@ impl Code {
                 changes.insert(name, Some(code.clone().into_bytes()));
             }
         }
-        let api =
-            Api { methods: generated.methods.clone(), overlooked: generated.overlooked.clone() };
+        let api = Api { overlooked: generated.overlooked.clone() };
         Ok(Self { language: Language::TypeScript, project: project.into(), changes, api })
     }
 

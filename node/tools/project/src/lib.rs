@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`new`], `workspace` | a new project, from the files in `templates/` |
 //! | `language`, `manifest` | what `Cargo.toml` or `package.json` says |
-//! | [`generate`], [`validation`] | the code for a project's `.proto` files, and what it leaves out |
+//! | [`generate`] | the code for a project's `.proto` files |
 //! | [`build`], [`typescript`], [`sources`], [`inputs`], `paths` | from sources to a module |
 //! | `sdk`, `sdk_files`, [`upgrade`] | the project's copy of the SDK |
 
@@ -21,7 +21,6 @@ mod sdk_files;
 pub mod sources;
 pub mod typescript;
 pub mod upgrade;
-pub mod validation;
 mod workspace;
 
 use std::fs;

@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use balsa_engine::wasm::Method;
-use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
+use protox::prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
+
+use crate::error::{Error, mistake};
+use crate::project::Settings;
 
 /// The options that are rules, each with the name that users know.
 const RULES: [(&str, &str); 5] = [
@@ -14,13 +16,25 @@ const RULES: [(&str, &str); 5] = [
     ("validate.rules", "validate.rules"),
 ];
 
-/// The [`warning`] for a module that is built.
-pub fn warning_of_module(methods: &[Method]) -> Option<String> {
-    warning(methods.iter().map(|method| &method.descriptor))
+/// Fails if these methods have rules, unless the author has said that the code checks them.
+pub(crate) fn expect_enforced(
+    methods: &[MethodDescriptor],
+    settings: &Settings,
+) -> Result<(), Error> {
+    if settings.validates_in_code {
+        return Ok(());
+    }
+    let Some(rules) = rules(methods) else { return Ok(()) };
+
+    let why = format!(
+        "Balsa does not enforce {rules}. Check them in the module's code, and then set \
+         `validation` to \"in-code\" under [package.metadata.balsa] in Cargo.toml"
+    );
+    Err(mistake(why).into())
 }
 
 /// Names each message, field and oneof with a rule.
-pub fn warning<'a>(methods: impl Iterator<Item = &'a MethodDescriptor>) -> Option<String> {
+fn rules(methods: &[MethodDescriptor]) -> Option<String> {
     let mut libraries = BTreeSet::new();
     let mut has_rule = |options: DynamicMessage| {
         let is_set = |name: &str| options.extensions().any(|(it, _)| it.full_name() == name);
@@ -44,19 +58,14 @@ pub fn warning<'a>(methods: impl Iterator<Item = &'a MethodDescriptor>) -> Optio
         }
     }
     (!places.is_empty()).then(|| {
-        format!(
-            "rules of {} are not enforced, so the module's code must check: {}",
-            Vec::from_iter(libraries).join(" and "),
-            places.join(", ")
-        )
+        format!("the rules of {} in {}", Vec::from_iter(libraries).join(" and "), places.join(", "))
     })
 }
 
 /// Requests, responses and all messages in them, by full name.
-fn messages<'a>(
-    methods: impl Iterator<Item = &'a MethodDescriptor>,
-) -> BTreeMap<String, MessageDescriptor> {
-    let mut open: Vec<_> = methods.flat_map(|method| [method.input(), method.output()]).collect();
+fn messages(methods: &[MethodDescriptor]) -> BTreeMap<String, MessageDescriptor> {
+    let mut open: Vec<_> =
+        methods.iter().flat_map(|method| [method.input(), method.output()]).collect();
     let mut found = BTreeMap::new();
     while let Some(message) = open.pop() {
         if found.insert(message.full_name().to_owned(), message.clone()).is_none() {
