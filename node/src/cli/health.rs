@@ -6,14 +6,16 @@ use balsa_client::Endpoints;
 use balsa_client::endpoint::PROBES_FILE_NAME;
 use serde_json::json;
 
-use crate::common::{Error, Exit, Session, probe};
+use crate::common::destination::on_this_machine;
+use crate::common::{Error, Exit, Session, node, probe};
 
 const DEFAULT_HTTP: &str = "127.0.0.1:6080";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Exit code 0: ready. 1: not ready, with the reason. 3: no response.")]
 pub(super) struct Args {
-    /// The node's http_addr [default: that of a local cluster's first node, or 127.0.0.1:6080]
+    /// The node's http_addr [default: that of a local cluster's first node, or the one in
+    /// BALSA_CONFIG, or 127.0.0.1:6080]
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     pub(super) http: Option<String>,
     /// Ask whether it is alive (/livez), not whether it is ready (/readyz)
@@ -41,6 +43,16 @@ fn address(args: &Args, session: &Session<'_>) -> Result<String, Error> {
         return Ok(http.clone());
     }
     let dir = session.global.local_dir.as_deref();
-    let local = Endpoints::in_file(PROBES_FILE_NAME, dir, &session.terminal.directory)?;
-    Ok(local.map_or_else(|| DEFAULT_HTTP.into(), |local| local.list[0].to_string()))
+    if dir.is_none() && session.global.has_address() {
+        return Err(Error::Usage(
+            "this command asks a node's HTTP port, but --endpoints, --peers and --socket (or their \
+             variables) name other listeners; add --http, or use `balsa status`",
+        ));
+    }
+
+    if let Some(local) = Endpoints::in_file(PROBES_FILE_NAME, dir, &session.terminal.directory)? {
+        return Ok(local.list[0].to_string());
+    }
+    let configured = node::configured_here().map(|config| on_this_machine(config.node.http_addr));
+    Ok(configured.unwrap_or_else(|| DEFAULT_HTTP.into()))
 }

@@ -64,9 +64,7 @@ pub(super) async fn run(command: Command, session: &mut Session<'_>) -> Result<E
 }
 
 async fn list(session: &mut Session<'_>) -> Result<Exit, Error> {
-    let is_operator = session.global.unused.iter().any(|flag| ["socket", "peers"].contains(flag));
-    let client = if is_operator { session.operator(TIMEOUT).await? } else { session.client()? };
-    let known = client.members().await?;
+    let known = session.observer().await?.members().await?;
     let terminal = &mut *session.terminal;
     if terminal.is_json() {
         return terminal.line(to_json(&known).to_string()).map(|()| Exit::Ok);

@@ -42,7 +42,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::builder::Resettable;
-use clap::parser::ValueSource;
+use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::common::code::on_a_deep_stack;
@@ -66,13 +66,16 @@ Exit codes:
   6  only of `serve`: the cluster has removed this node; a restart changes nothing
 
 Without --endpoints, clients use the local cluster in --dir, else the one in .balsa or .balsa-dev
-here or in a directory above, else 127.0.0.1:6000. Clients use TLS for https://HOST:PORT, and with
---ca or --cert for all endpoints.
+here or in a directory above, else this machine's node (BALSA_CONFIG), else 127.0.0.1:6000. Clients
+use TLS for https://HOST:PORT, and with --ca or --cert for all endpoints.
 
 Admin commands (audit, backup, close, console, effects, export, import, logs, member, module push,
 retry, drop, rows, edit, check --against-cluster, and recover --all) need a node's Unix socket or
 peer port. Without --socket and --peers, they use the peer ports of the nodes at --endpoints, else
-the sockets of the local cluster, else the socket of this machine's node (BALSA_CONFIG).";
+the sockets of the local cluster, else the socket of this machine's node (BALSA_CONFIG).
+
+Any of --endpoints, --dir, --socket and --peers overrides the variables of all four. A command that
+cannot use the address that it was given fails, and tries no other.";
 
 #[derive(Debug, Parser)]
 #[command(name = "balsa", version, long_version = VERSION, about = ABOUT, after_help = AFTER_HELP)]
@@ -192,8 +195,8 @@ fn run(arguments: impl IntoIterator<Item = OsString>, terminal: &mut Terminal) -
         .build()
         .expect("a new process may open a few files");
     let mut session = Session::new(global, terminal);
-    expect_flags_of(&command, &mut session);
-    let result = runtime.block_on(dispatch(command, &mut session));
+    let result = expect_flags_of(&command, &mut session)
+        .and_then(|()| runtime.block_on(dispatch(command, &mut session)));
     // One that has failed may not have come to its flags.
     if result.is_ok() {
         session.warn_of_unused_flags("this command calls no node");
@@ -270,14 +273,20 @@ async fn dispatch(command: Command, session: &mut Session<'_>) -> Result<Exit, E
 }
 
 /// Warns at once of unused flags, for commands that run long or act before they connect.
-fn expect_flags_of(command: &Command, session: &mut Session<'_>) {
+fn expect_flags_of(command: &Command, session: &mut Session<'_>) -> Result<(), Error> {
     let (used, why): (&[&str], _) = match command {
-        Command::Recover(args) if args.all => return,
-        Command::Serve(_)
-        | Command::Restore(_)
-        | Command::Recover(_)
-        | Command::BeginAnew(_)
-        | Command::SkipEntry(_) => {
+        Command::Recover(args) if args.all => return Ok(()),
+        Command::Serve(node)
+        | Command::Restore(restore::Args { node, .. })
+        | Command::Recover(recover::Args { node, .. })
+        | Command::BeginAnew(node)
+        | Command::SkipEntry(skip::Args { node, .. }) => {
+            if session.global.has_destination_flag() && *node == node::Args::of_environment() {
+                return Err(Error::Usage(
+                    "this command works on a node's files, which --endpoints, --dir, --socket and \
+                     --peers do not name; use --config, --name or --data-dir",
+                ));
+            }
             (&[], "a node's settings come from --config, --name, --data-dir and variables")
         }
         Command::Up(_) => (&["dir", "timeout"], "this command runs a cluster of its own"),
@@ -285,11 +294,18 @@ fn expect_flags_of(command: &Command, session: &mut Session<'_>) {
         Command::Health(args) if args.http.is_some() => {
             (&["timeout"], "this command asks the node at --http")
         }
+        // It fails, so the address is not ignored.
+        Command::Health(_)
+            if session.global.local_dir.is_none() && session.global.has_address() =>
+        {
+            return Ok(());
+        }
         Command::Health(_) => (&["dir", "timeout"], "this command asks a node's HTTP port"),
-        _ => return,
+        _ => return Ok(()),
     };
     session.uses(used);
     session.warn_of_unused_flags(why);
+    Ok(())
 }
 
 /// All commands with their help.
@@ -302,13 +318,19 @@ fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Args, clap::Er
     let arguments = Vec::from_iter(arguments);
     let matches = command.try_get_matches_from_mut(&arguments);
     let mut matches = matches.map_err(|error| help::suggest_nested(error, &command, &arguments))?;
-    let prefers_socket = matches.value_source("socket") > matches.value_source("endpoints")
-        || matches.value_source("socket") == Some(ValueSource::CommandLine);
     let unused = unused::given(&matches);
     let args = Args::from_arg_matches_mut(&mut matches);
     let mut args = args.map_err(|error| error.format(&mut command))?;
-    args.global.prefers_socket = prefers_socket;
     args.global.unused = unused;
+
+    // The directory of `up` is where it creates a cluster, whatever addresses it is given.
+    if !matches!(args.command, Command::Up(_)) {
+        args.global.forget_overridden_variables();
+    }
+    if args.global.has_socket_and_peers() {
+        let why = "--socket (or BALSA_SOCKET) cannot be used with --peers (or BALSA_PEERS)";
+        return Err(command.error(ErrorKind::ArgumentConflict, why));
+    }
     Ok(args)
 }
 

@@ -17,7 +17,7 @@ use crate::common::{Error, Exit, Session, Terminal, keep_private, node};
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     #[command(flatten)]
-    node: node::Args,
+    pub(super) node: node::Args,
     /// Ask all running nodes, and continue from the newest log, instead of using a stopped node
     #[arg(long, conflicts_with = "force")]
     pub(super) all: bool,

@@ -39,7 +39,7 @@ pub(super) struct Args {
     #[command(flatten)]
     decrypt: place::Decrypt,
     #[command(flatten)]
-    node: node::Args,
+    pub(super) node: node::Args,
     /// Proceed even if nodes of a cluster respond at the configured addresses
     #[arg(long)]
     force: bool,

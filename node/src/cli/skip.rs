@@ -21,7 +21,7 @@ pub(super) struct Args {
     #[arg(value_name = "INDEX[:HASH]", value_parser = parse)]
     entry: Option<(u64, Option<EntryHash>)>,
     #[command(flatten)]
-    node: node::Args,
+    pub(super) node: node::Args,
 }
 
 fn parse(text: &str) -> Result<(u64, Option<EntryHash>), &'static str> {

@@ -7,6 +7,7 @@ pub(crate) mod code;
 pub(crate) mod console;
 mod credentials;
 pub(crate) mod describe;
+pub(crate) mod destination;
 pub(crate) mod error;
 pub(crate) mod hints;
 pub(crate) mod import;

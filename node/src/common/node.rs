@@ -50,6 +50,13 @@ impl Args {
     }
 }
 
+/// The configuration that `BALSA_CONFIG` names. A node keeps running when its file becomes invalid,
+/// so probes and clients must not fail then.
+pub(crate) fn configured_here() -> Option<Config> {
+    let args = Args::of_environment();
+    args.config.as_ref().and_then(|_| args.configuration().ok())
+}
+
 /// Loads a configuration for nodes with these data directories. Modules' files are checked only if
 /// one of the nodes may have to bootstrap a cluster with them.
 pub(crate) fn load_to_run(

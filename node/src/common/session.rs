@@ -7,6 +7,7 @@ use balsa_client::endpoint::{SOCKETS_FILE_NAME, Source};
 use balsa_client::{Client, Endpoint, Endpoints, Options};
 
 use super::credentials::Credentials;
+use super::destination::on_this_machine;
 use super::error::Error;
 use super::node;
 use super::output::{Format, Terminal};
@@ -39,21 +40,12 @@ pub(crate) struct Global {
     #[arg(long = "dir", global = true, env = "BALSA_DIR", value_name = "DIR")]
     pub(crate) local_dir: Option<PathBuf>,
     /// A node's Unix socket, for admin commands and status
-    #[arg(
-        long,
-        global = true,
-        env = "BALSA_SOCKET",
-        value_name = "PATH",
-        conflicts_with = "peers"
-    )]
-    socket: Option<PathBuf>,
-    /// Whether `status` asks at the socket: it is an argument, or there are no endpoints.
-    #[arg(skip)]
-    pub(crate) prefers_socket: bool,
+    #[arg(long, global = true, env = "BALSA_SOCKET", value_name = "PATH")]
+    pub(super) socket: Option<PathBuf>,
     /// The flags on the command line that have had no effect so far.
     #[arg(skip)]
     pub(crate) unused: Vec<&'static str>,
-    /// Peer ports of one or several nodes, for admin commands
+    /// Peer ports of one or several nodes, for admin commands and status
     #[arg(
         long,
         global = true,
@@ -122,7 +114,19 @@ impl<'a> Session<'a> {
     /// The same, whose calls have `timeout` unless `--timeout` is given.
     pub(crate) fn client_within(&mut self, timeout: Duration) -> Result<Client, Error> {
         let (given, dir) = (&self.global.endpoints, self.global.local_dir.as_deref());
-        let endpoints = Endpoints::find(given, dir, &self.terminal.directory)?;
+        if given.is_empty() && dir.is_none() && self.global.has_admin_address() {
+            return Err(Error::Usage(
+                "this command calls client ports, but --socket and --peers (or BALSA_SOCKET and \
+                 BALSA_PEERS) name other listeners; add --endpoints, which `balsa status` shows",
+            ));
+        }
+
+        let mut endpoints = Endpoints::find(given, dir, &self.terminal.directory)?;
+        if endpoints.source == Source::Default
+            && let Some(config) = node::configured_here()
+        {
+            endpoints.list = vec![Endpoint::Port(on_this_machine(config.node.client_addr))];
+        }
         self.uses(&[if given.is_empty() { "dir" } else { "endpoints" }]);
         self.purpose = Purpose::Call;
         Ok(self.connect(endpoints, timeout))
@@ -136,7 +140,11 @@ impl<'a> Session<'a> {
 
     /// A client for the status and the history, which tell an operator more.
     pub(crate) async fn observer(&mut self) -> Result<Client, Error> {
-        if self.global.prefers_socket { self.operator(TIMEOUT).await } else { self.client() }
+        if self.global.observes_as_operator() {
+            self.operator(TIMEOUT).await
+        } else {
+            self.client()
+        }
     }
 
     pub(crate) fn connect(&mut self, mut endpoints: Endpoints, timeout: Duration) -> Client {

@@ -1,7 +1,7 @@
 //! Warns of global flags that a command does not use.
 //!
-//! `balsa put --socket ...` may write to another cluster than its user means. It is no error, since
-//! scripts pass the same flags to all commands. Variables are meant for many, and get no warning.
+//! That is no error, since scripts pass the same flags to all commands. Variables are meant for
+//! many, and get no warning. [`destination`](super::destination) says which address counts.
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;

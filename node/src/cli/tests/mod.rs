@@ -4,6 +4,7 @@ mod access;
 mod archive;
 mod bench;
 mod call;
+mod destination;
 mod dry_run;
 mod export;
 mod fuzz;

@@ -127,6 +127,13 @@ async fn operators_find_the_socket_of_this_machines_node(cluster: &mut Cluster) 
         run(command).await
     };
     assert!(retry(cluster).await.ends(1).contains("nothing was refused or waits"));
+    for (name, says) in [("status", "seen by balsa-0"), ("health", "[+]")] {
+        let mut command = program();
+        command.arg(name).current_dir(cluster.dir());
+        command.env("BALSA_CONFIG", cluster.nodes[0].config()).env("BALSA_NODE__NAME", "balsa-0");
+        let ran = run(command).await;
+        assert!(ran.out.contains(says), "{ran:?}");
+    }
     let (peer, socket) =
         (cluster.nodes[0].peer_address(), cluster.nodes[0].socket().display().to_string());
     for listener in [["--peers", &peer], ["--socket", &socket]] {

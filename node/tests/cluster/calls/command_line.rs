@@ -95,6 +95,38 @@ async fn says_how_a_node_is(cluster: &Cluster) {
 }
 
 #[tokio::test]
+async fn a_flag_overrides_the_variables_that_name_another_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    for (folder, socket) in [(".balsa", "default"), ("own", "flag"), ("other", "variable")] {
+        std::fs::create_dir(dir.path().join(folder)).unwrap();
+        for file in ["endpoints", "sockets"] {
+            let address = format!("unix:{socket}.sock");
+            std::fs::write(dir.path().join(folder).join(file), address).unwrap();
+        }
+    }
+
+    for (variable, value, line, says) in [
+        ("BALSA_ENDPOINTS", "unix:variable.sock", "--dir own get a", "flag.sock"),
+        ("BALSA_ENDPOINTS", "unix:variable.sock", "status --peers unix:flag.sock", "flag.sock"),
+        ("BALSA_ENDPOINTS", "unix:variable.sock", "--socket flag.sock get a", "add --endpoints"),
+        ("BALSA_SOCKET", "variable.sock", "--endpoints unix:flag.sock module retry", "flag.sock"),
+        ("BALSA_SOCKET", "variable.sock", "--peers unix:flag.sock module retry", "flag.sock"),
+        ("BALSA_PEERS", "unix:variable.sock", "--dir own module retry", "flag.sock"),
+        ("BALSA_DIR", "other", "--peers unix:flag.sock get a", "add --endpoints"),
+        // Without a flag, the variable counts, and the default does not.
+        ("BALSA_PEERS", "unix:variable.sock", "status", "variable.sock"),
+        ("BALSA_SOCKET", "variable.sock", "member list", "variable.sock"),
+        ("BALSA_SOCKET", "variable.sock", "get a", "add --endpoints"),
+    ] {
+        let mut command = program();
+        command.args(line.split(' ')).args(["--timeout", "50ms"]);
+        command.env(variable, value).current_dir(dir.path());
+        let ran = run(command).await;
+        assert!(ran.code != 0 && ran.err.contains(says), "{variable} {line}: {ran:?}");
+    }
+}
+
+#[tokio::test]
 async fn empty_environment_variables_are_ignored() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join(".balsa")).unwrap();
