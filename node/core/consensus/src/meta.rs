@@ -143,8 +143,8 @@ pub enum Error {
     Unfinished(PathBuf),
     /// Another process uses it.
     #[error(
-        "the data directory {} is in use by another balsa process; give each node a directory of \
-         its own", .0.display()
+        "the data directory {} is in use by another balsa process; stop that node first, or give \
+         each node a directory of its own", .0.display()
     )]
     InUse(PathBuf),
 }

@@ -1,7 +1,8 @@
 //! The file `home`, by which an archive tells this node from its copies.
 //!
-//! A node gets a new [`Home`] when its directory is found to be a copy, and when its peer address
-//! changes. The latter also shows a copy that looks like its original, but runs beside it.
+//! A node gets a new [`Home`] when its directory may be a copy, and when its peer address changes.
+//! The latter also shows a copy that looks like its original, but runs beside it. A needless new
+//! home costs at most a new timeline, whereas a copy with its original's home ruins the old one.
 
 use std::fs;
 use std::path::Path;
@@ -40,7 +41,7 @@ impl Record {
     }
 
     fn of(config: &Config, origin: &Origin) -> Self {
-        Self::now(&config.node.data_dir, &config.node.member.peer_addr, origin.note().is_some())
+        Self::now(&config.node.data_dir, &config.node.member.peer_addr, origin.may_be_copy())
     }
 
     fn store(&self, dir: &Path) {

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::meta::{self, Error, io_error, sync_dir};
 
@@ -20,6 +20,15 @@ const OF_A_MEMBER: [&str; 10] = [
     "moved",
     meta::FILE,
 ];
+
+/// Begins the name of a subdirectory with data that the node has kept aside.
+pub(super) const KEPT: &str = "replaced-";
+
+/// A subdirectory of `dir` with data that the node has kept aside, if there is one.
+pub fn kept_data(dir: &Path) -> Option<PathBuf> {
+    let mut entries = fs::read_dir(dir).ok()?.flatten();
+    entries.find(|entry| entry.file_name().to_string_lossy().starts_with(KEPT)).map(|it| it.path())
+}
 
 /// Moves the node's data from `dir` into the directory `keep`, or deletes it.
 pub(super) fn discard(dir: &Path, keep: Option<&Path>) -> Result<(), Error> {

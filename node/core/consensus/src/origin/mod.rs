@@ -22,6 +22,7 @@ mod removed;
 mod tests;
 
 pub use self::claim::{Claim, ClaimAnswer, ReadClaim, ask_for_claim};
+pub use self::discard::kept_data;
 pub use self::evidence::{BirthTime, Evidence, birth_time};
 pub use self::removed::set_aside_if_wanted;
 
@@ -35,6 +36,7 @@ use balsa_engine::wasm::{self, Cache, Engine};
 use balsa_protocol::ids::{ClusterId, NodeId};
 use parking_lot::Mutex;
 
+use self::discard::KEPT;
 use self::record::{Judgement, Order, Record, Verdict};
 use crate::config::Config;
 use crate::heal;
@@ -70,6 +72,8 @@ struct Found {
     note: OnceLock<String>,
     /// A late claim that differs makes the node wait.
     depends_on_claim: bool,
+    /// A late claim that differs shows a copy.
+    has_claim: bool,
     damage: Option<String>,
     /// With `damage`, nothing else locks the directory.
     _lock: Option<File>,
@@ -96,10 +100,12 @@ impl Origin {
     pub fn examine(config: &Config, evidence: Evidence) -> Result<Self, Error> {
         let dir = &config.data_dir;
         let as_new = |note: Option<String>| {
+            let record = Record::load(dir);
             let found = Found {
                 ids: meta::ids(dir),
                 note: note.map(OnceLock::from).unwrap_or_default(),
-                depends_on_claim: Record::load(dir).depends_on_claim(),
+                depends_on_claim: record.depends_on_claim(),
+                has_claim: record.has_claim(),
                 ..Found::default()
             };
             Ok(Self::new(dir, evidence.clone(), found, None))
@@ -156,6 +162,11 @@ impl Origin {
     /// What this start has noticed or done, if the node does not wait because of it.
     pub fn note(&self) -> Option<&str> {
         self.0.found.note.get().map(String::as_str)
+    }
+
+    /// Whether this start has noticed a copy, or an unread claim may still show one.
+    pub fn may_be_copy(&self) -> bool {
+        self.note().is_some() || self.0.found.has_claim && self.unread_claim().is_some()
     }
 
     /// Why the node has not read its claim yet.
@@ -264,7 +275,7 @@ impl Origin {
     /// cluster is known to have all entries of this node's log: `is_covered`.
     pub fn order_to_join(&self, is_covered: bool) -> Result<(), Error> {
         let id = self.0.found.ids.map_or_else(NodeId::random, |(_, id)| id);
-        let order = if is_covered { Order::Delete } else { Order::Keep(format!("replaced-{id}")) };
+        let order = if is_covered { Order::Delete } else { Order::Keep(format!("{KEPT}{id}")) };
         self.change_verdict(|verdict| _ = verdict.order.get_or_insert(order))
     }
 

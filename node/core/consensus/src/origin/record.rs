@@ -84,9 +84,13 @@ impl Record {
         Self { is_marked: fs::metadata(dir.join(LOCK)).is_ok_and(|file| file.len() > 0), ..stored }
     }
 
+    pub(super) fn has_claim(&self) -> bool {
+        self.claim.is_some()
+    }
+
     /// Whether another claim would make the node wait.
     pub(super) fn depends_on_claim(&self) -> bool {
-        self.is_marked && self.claim.is_some()
+        self.is_marked && self.has_claim()
     }
 
     /// Whether nothing could show that a directory with this record is a copy.

@@ -153,7 +153,7 @@ fn a_first_claim_that_is_read_late_is_stored() {
     let dir = member();
     let node = start(&dir, Evidence { birth_time: |_| None, ..in_outage() });
     assert_eq!(node.note_late_claim(in_outage().claim), None);
-    assert!(node.lacks_evidence() && node.unread_claim().is_some());
+    assert!(node.lacks_evidence() && node.unread_claim().is_some() && !node.may_be_copy());
 
     assert_eq!(node.note_late_claim(known("a")), None);
     assert!(is_quiet(&node) && !node.lacks_evidence() && node.unread_claim().is_none());
@@ -180,6 +180,7 @@ fn a_move_during_an_outage_is_no_restore() {
     let dir = member();
     start(&dir, claimed("a")).note_stop().unwrap();
     let moved = start(&dir, in_outage());
+    assert!(moved.may_be_copy());
     assert_eq!(moved.note_late_claim(known("b")), None);
     assert!(moved.note().unwrap().contains("copy of a stopped node's"));
     start(&dir, claimed("b")).note_stop().unwrap();

@@ -32,6 +32,7 @@ use std::sync::{Arc, Weak};
 use balsa_consensus::config::Config;
 use balsa_consensus::heal;
 use balsa_consensus::log_store::LogHandle;
+use balsa_consensus::origin::kept_data;
 use balsa_consensus::raft::apply::Applier;
 use balsa_consensus::raft::snapshot;
 use balsa_consensus::raft::snapshot::TooLittle;
@@ -127,16 +128,21 @@ impl Space {
     }
 
     /// Why the state must not grow; empty if it may.
-    fn complaint(self) -> String {
+    fn complaint(self, dir: &Path) -> String {
         if !self.is_full() {
             return String::new();
         }
+
         let mib = |bytes: u64| bytes / (1024 * 1024);
+        let remedy = kept_data(dir).map(|kept| {
+            format!(". To make room, move {} off the volume: it has old data", kept.display())
+        });
         format!(
             "its disk is full: {} MiB are free, {} MiB is the reserve; commands that make the \
-             state larger are refused",
+             state larger are refused{}",
             mib(self.available),
-            mib(self.reserve)
+            mib(self.reserve),
+            remedy.unwrap_or_default()
         )
     }
 
@@ -313,7 +319,7 @@ impl Volume {
 
     /// Why this node's state must not grow; empty if it may.
     pub(crate) fn disk_full(&self) -> String {
-        self.space().complaint()
+        self.space().complaint(&self.config.data_dir)
     }
 
     /// Receives a snapshot, if it leaves half the reserve free.
@@ -356,8 +362,16 @@ mod tests {
         for (available, scarce, full) in stages {
             let space = space(available, 0);
             assert_eq!((space.is_scarce(), space.is_full()), (scarce, full), "{available}");
-            assert_eq!(space.complaint().is_empty(), !full);
+            assert_eq!(space.complaint(Path::new(".")).is_empty(), !full);
         }
+    }
+
+    #[test]
+    fn a_full_disk_names_the_data_that_the_node_has_kept_aside() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(space(0, 0).complaint(dir.path()).ends_with("refused"));
+        fs::create_dir(dir.path().join("replaced-7")).unwrap();
+        assert!(space(0, 0).complaint(dir.path()).contains("replaced-7 off the volume"));
     }
 
     #[test]

@@ -11,7 +11,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
-use super::{Snapshot, assert_all_vote, assert_waits, has, ids, put, recover_all};
+use super::drills::restore;
+use super::{Snapshot, assert_all_vote, assert_waits, await_archive, has, ids, put, recover_all};
 use crate::harness::{Ca, Cluster, Setup, until};
 use crate::members::moves::stop_all;
 
@@ -161,4 +162,37 @@ async fn outages_of_the_api_stop_no_node_and_hide_no_restore_into_new_claims() {
     assert_all_vote(&cluster).await;
     assert_ne!(cluster.status().await.cluster_id, was);
     assert!(has(&cluster, "early").await && !has(&cluster, "late").await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drill_that_reads_its_claim_late_leaves_the_archive_to_its_original() {
+    if balsa_skip::lacks(&format!("{UNSHARE} true")) {
+        return;
+    }
+    let archive = tempfile::tempdir().unwrap();
+    let security = &format!("[archive]\nurl = {:?}\n", archive.path());
+    let mut cluster = Cluster::stopped(Setup { replicas: 1, security, ..Setup::default() }).await;
+    let api = Api::of(&mut cluster).await;
+    api.set(Some("first"));
+    cluster.start_all();
+    put(&cluster, "early").await;
+    await_archive(&cluster).await;
+    assert!(cluster.nodes[0].terminate().await.success());
+    let original = Snapshot::take(&mut cluster.nodes[0]);
+
+    // The drill has the files and the address of its original, and only another claim.
+    api.set(None);
+    cluster.start_all();
+    put(&cluster, "drilled").await;
+    api.set(Some("drill"));
+    cluster.nodes[0].says(0, "is a copy of a stopped node's").await;
+    assert!(cluster.nodes[0].terminate().await.success());
+
+    api.set(Some("first"));
+    original.restore_blocks(&cluster.nodes[0]);
+    cluster.start_all();
+    put(&cluster, "late").await;
+    await_archive(&cluster).await;
+    restore(&mut cluster, archive.path()).await;
+    assert!(has(&cluster, "late").await && !has(&cluster, "drilled").await);
 }

@@ -109,7 +109,7 @@ async fn copies_that_meet_their_originals_exit_and_one_is_recovered_while_it_is_
 }
 
 /// Stops the node, restores the archive in its place, and starts it again.
-async fn restore(cluster: &mut Cluster, archive: &Path) {
+pub(super) async fn restore(cluster: &mut Cluster, archive: &Path) {
     assert!(cluster.nodes[0].terminate().await.success());
     cluster.nodes[0].lose_volume();
     let archive = archive.to_str().unwrap();
