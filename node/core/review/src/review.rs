@@ -31,6 +31,8 @@ pub struct Review {
     pub(crate) score: Score,
     /// The record of an earlier review whose rejection still holds.
     pub(crate) earlier: Option<pb::Trial>,
+    /// The findings of such a review, if an operator accepts them. This one may not see them again.
+    pub(crate) accepted_findings: Vec<pb::TrialFinding>,
     /// Whether the history gets a record even if there is nothing to report.
     pub(crate) is_recorded: bool,
     pub(crate) settings_checksum: u32,
@@ -71,6 +73,7 @@ impl Review {
             unchecked: Vec::new(),
             score: Score::default(),
             earlier: None,
+            accepted_findings: Vec::new(),
             is_recorded: false,
             settings_checksum: 0,
             is_rehearsed: false,
@@ -131,8 +134,13 @@ impl Review {
             return None;
         }
 
+        let mut scored = self.score.record();
+        if scored.findings.is_empty() {
+            scored.findings.clone_from(&self.accepted_findings);
+        }
+
         let unchecked = bounded(self.unchecked());
-        let verdict = match self.score.has_findings() {
+        let verdict = match self.has_findings() {
             true if self.rejection().is_some() => TrialVerdict::Rejected,
             true => TrialVerdict::Accepted,
             false if self.urgency != Urgency::Normal => TrialVerdict::Skipped,
@@ -146,7 +154,7 @@ impl Review {
             unchecked,
             accepted,
             settings_checksum: if is_rejected { self.settings_checksum } else { 0 },
-            ..self.score.record()
+            ..scored
         })
     }
 
@@ -221,8 +229,12 @@ impl Review {
         Objection { kind: Kind::Trial, place: self.hash.short(), text }
     }
 
+    fn has_findings(&self) -> bool {
+        self.score.has_findings() || !self.accepted_findings.is_empty()
+    }
+
     fn all_objections(&self) -> impl Iterator<Item = Objection> {
-        let of_findings = self.score.has_findings().then(|| self.of_findings());
+        let of_findings = self.has_findings().then(|| self.of_findings());
         self.objections.iter().cloned().chain(of_findings)
     }
 }

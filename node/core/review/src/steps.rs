@@ -59,15 +59,19 @@ impl Review {
 
     /// Rejects code that has failed on a call before. The nodes may have forgotten that call since.
     fn repeat_rejection(&mut self, candidate: &Candidate, view: &View) -> Result<(), HostFault> {
-        let is_overruled =
-            candidate.urgency != Urgency::Normal || self.accepts(&self.of_findings());
-        if is_overruled || self.rejection().is_some() || !candidate.replaces_code(view) {
+        let is_urgent = candidate.urgency != Urgency::Normal;
+        if is_urgent || self.rejection().is_some() || !candidate.replaces_code(view) {
             return Ok(());
         }
 
         let history = view.history(Some(candidate.name()))?;
         let found = earlier::standing_rejection(&history, candidate, self.settings_checksum);
         let Some((why, record)) = found else { return Ok(()) };
+        if self.accepts(&self.of_findings()) {
+            self.accepted_findings = record.unwrap_or_default().findings;
+            return Ok(());
+        }
+
         let text = why.lines().next().unwrap_or_default().to_owned();
         self.object(vec![Objection { text, ..self.of_findings() }], why);
         self.earlier = record;

@@ -65,6 +65,26 @@ fn a_rejection_stands_until_an_operator_overrules_it_or_the_settings_change() {
 }
 
 #[test]
+fn accepted_findings_are_recorded_although_the_nodes_have_forgotten_their_call() {
+    let wasm = Pot { call: TRAPS, ..Pot::default() }.wasm("0.2.0");
+    with_pot(Pot::default(), |real| {
+        let first = real.reject(&wasm);
+        let ids = vec![first.objections()[0].id()];
+        let allowed = Allowed { all: false, ids: ids.clone() };
+        let accepted = Candidate { allowed, ..real.candidate(&wasm) };
+
+        let begun = real.begin(&wasm);
+        let mut review = real.compare(&accepted);
+        review.rehearse(&accepted, begun.listening.stop(), &begun.bounds);
+
+        let record = review.record().unwrap();
+        assert_eq!(record.verdict(), pb::TrialVerdict::Accepted);
+        assert_eq!(record.findings, first.record().unwrap().findings);
+        assert_eq!(record.accepted, ids);
+    });
+}
+
+#[test]
 fn after_a_swap_only_an_operator_gets_a_new_review() {
     let wasm = Pot { call: TRAPS, ..Pot::default() }.wasm("0.2.0");
     with_pot(Pot::default(), |real| {
