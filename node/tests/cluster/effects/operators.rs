@@ -228,28 +228,31 @@ mod long {
 
     #[tokio::test]
     #[ignore = "long"]
-    async fn the_console_shows_and_changes_effects() {
+    async fn the_console_of_a_follower_shows_and_changes_effects() {
         let mail = mail().await;
-        let cluster = start(Setup { replicas: 1, ..Setup::default() }, &mail).await;
+        let cluster = start(Setup::default(), &mail).await;
         let Some(browser) = Browser::start(cluster.dir()).await else { return };
-        let (operator, waiting) =
-            (Operator(&cluster, 0), send(&cluster, to("/503", "store")).await);
+        let operator = Operator(&cluster, cluster.follower().await);
+        let waiting = send(&cluster, to("/503", "store")).await;
         let tag = courier::invocation("/<i>a</i>", b"").into();
         let held = send(&cluster, Effect { tag, ..to("/200?a&lt=1", "invoke") }).await;
         operator.sees("status", "1 waiting, 1 held").await;
-        browser.open(&format!("{}/#effects", cluster.nodes[0].uri())).await;
+        browser.open(&format!("{}/#effects", cluster.nodes[operator.1].uri())).await;
         browser.shows("To list, retry and drop effects").await;
 
         browser.open(operator.run("console").await.ends(0).trim()).await;
         browser.shows("End session").await;
-        browser.clicks("Effects").await;
+        browser.clicks("Logs").await;
+        browser.clicks("Effects wait for mail").await;
         browser.shows("POST /200?a&lt=1").await;
         browser.shows("calls /<i>a</i>").await;
         browser.shows("Answer: {}").await;
         browser.shows("Tag: ").await;
+        browser.shows(" UTC · ").await;
         browser.saves_screenshot("effects").await;
         for (button, confirmation, result) in [
             ("Pause", "Pause sending", "Sending is paused"),
+            ("Retry", "Retry it", &format!("{waiting} is queued, but sending is paused")),
             ("Drop", "Drop it", &format!("{waiting} was dropped")),
             ("Resume", "Resume sending", "Targets"),
             ("Retry", "Retry it", &format!("{held} was retried")),

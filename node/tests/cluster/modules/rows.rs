@@ -121,7 +121,7 @@ async fn table_begins(browser: &Browser, label: &str, lines: &str) {
 }
 
 async fn reverse(browser: &Browser) {
-    browser.run("document.querySelector('[data-on=isReversed]').click()", &[]).await;
+    browser.run("document.querySelector('[name=isReversed]').click()", &[]).await;
 }
 
 async fn the_console_shows_both(cluster: &Cluster, browser: &Browser, json: &str) {
@@ -157,7 +157,7 @@ async fn the_console_shows_both(cluster: &Cluster, browser: &Browser, json: &str
     browser.shows(r#""<b>\u001b"#).await;
     browser.types("input[data-at='0']", "a").await;
     lists(r#"["a",1] ["a",2]"#).await;
-    browser.run("document.querySelector('[data-on=isStart]').click()", &[]).await;
+    browser.run("document.querySelector('[name=isStart]').click()", &[]).await;
     lists(r#"["a",1] ["a",2] ["ab",1]"#).await;
     browser.types("input[data-at='1']", "2").await;
     lists(r#"["a",2]"#).await;

@@ -59,7 +59,7 @@ async fn the_console_shows_a_trial_to_all_and_its_details_to_an_operator() {
     browser.shows("found: abacus.v1.Abacus/Add traps ").await;
     browser.shows("unchecked: methods without a request to try: ").await;
     browser.waits("the report opens", open_report, &[]).await;
-    browser.shows("Requests and backtraces need the link").await;
+    browser.shows("To see requests and backtraces, open the link").await;
 
     let socket = node.socket().display().to_string();
     let link = balsa(cluster.dir(), &["--socket", &socket, "console"]).await.ends(0);
@@ -96,8 +96,10 @@ async fn accepting_a_breaking_change_in_the_console_accepts_no_trap() {
     browser.shows("accepted: client:").await;
 
     browser.clicks("Activate it on all nodes").await;
+    browser.clicks("Activate it").await;
     browser.shows("abacus 0.2.0 refused; review failed").await;
     browser.clicks("Accept the findings, and activate it").await;
+    browser.clicks("Activate it").await;
     browser.shows("in place of 0.1.0; review failed, and an operator accepted that").await;
     browser.shows("accepted: trial:").await;
 }

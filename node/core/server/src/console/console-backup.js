@@ -1,12 +1,11 @@
 // Downloading a backup.
 
 import { OPERATOR, may, operate, stream } from "./console-connect.js";
-import { button, confirmed, h, save } from "./console-dom.js";
+import { button, code, confirmed, h, onClick, save } from "./console-dom.js";
 import { bytesField, field, fields, varint } from "./console-protobuf.js";
 import { latest, ownStatus } from "./console-status.js";
 import { encode, joined, size } from "./console-text.js";
 
-/** @import { Actions } from "./console-dom.js" */
 /** @import { Bytes } from "./console-text.js" */
 
 /** @type {number | undefined} The bytes so far, while a download runs. */
@@ -17,8 +16,8 @@ export function backups() {
   const text = isRunning ? `${size(progress ?? 0)} received` : "Download a backup";
   return may("backup") && h("section", {},
     h("h2", {}, "Backup"),
-    h("p", {}, "The whole state at one log index, for ", h("code", {}, "balsa restore"), "."),
-    button(text, "backup", { disabled: isRunning && "" }));
+    h("p", {}, "The whole state at one log index, for ", code("balsa restore"), "."),
+    button(text, "backup", { disabled: isRunning }));
 }
 
 /**
@@ -58,16 +57,15 @@ async function download() {
         progress = (progress ?? 0) + data.length;
       }
     });
-    save(received, `balsa-${new Date().toISOString().slice(0, 19).replaceAll(":", "")}.backup`);
+    save(received, `balsa-${new Date().toISOString().replace(/:|\.\d+/g, "")}.backup`);
   } finally {
     progress = undefined;
   }
 }
 
-/** @type {Actions} */
-export const BACKUP_ACTIONS = {
+onClick({
   backup: async () => {
     const text = "The file has all data of the cluster, and is not encrypted.";
     if (await confirmed("Download a backup?", text, "Download")) await download();
   },
-};
+});

@@ -1,14 +1,15 @@
 // The page "Call", for any method.
 
 import { newKey, post, session, stream } from "./console-connect.js";
-import { $, button, draw, h } from "./console-dom.js";
+import {
+  $, aside, block, button, draw, h, heading, onClick, onInput, quiet,
+} from "./console-dom.js";
 import { latest, methodKind } from "./console-status.js";
 import {
   TEXT_SHOWN, base64, bytes, count, decode, duration, encode, plural, printable,
 } from "./console-text.js";
 
 /** @import { Failure } from "./console-connect.js" */
-/** @import { Actions, Inputs } from "./console-dom.js" */
 /** @import { Method } from "./console-status.js" */
 
 const MESSAGES_SHOWN = 200;
@@ -31,38 +32,40 @@ export function calls(name) {
   const method = latest.methods.find((it) => it.name === name);
   const services = Map.groupBy(latest.methods, (it) => it.name.split("/")[0]);
   return [
-    h("h1", { tabindex: -1 }, "Call"),
+    heading("Call"),
     h("div", { class: "split" },
       h("nav", { "aria-label": "Methods" }, [...services].map(([service, methods]) => [
         h("h2", {}, service),
         h("ul", {}, methods.map((it) => h("li", {},
           h("a", { href: `#call/${it.name}`, "aria-current": it === method && "true" },
             it.name.split("/")[1]),
-          h("span", { class: "quiet" }, ` ${methodKind(it)}`)))),
+          aside(` ${methodKind(it)}`)))),
       ])),
       method
         ? h("section", { "data-key": name },
           h("h2", {}, method.name),
           method.clientStreaming ? onlyElsewhere(method) : [request(method), response(method)])
-        : h("p", { class: "quiet" }, "Choose a method.")),
+        : quiet("Choose a method.")),
   ];
 }
+
+/** @param {Method} method */
+const example = (method) => JSON.stringify(JSON.parse(method.example || "{}"), null, 2);
 
 /** @param {Method} method */
 const onlyElsewhere = (method) => [
   h("p", {}, "This method takes a stream of requests, which browsers cannot send. ",
     "In a terminal, this sends each message of a file:"),
-  h("pre", { tabindex: 0 }, `balsa call ${method.name} - <messages.json`),
+  block(`balsa call ${method.name} - <messages.json`),
   h("p", {}, "A message looks like this:"),
-  h("pre", { tabindex: 0 }, JSON.stringify(JSON.parse(method.example || "{}"), null, 2)),
+  block(example(method)),
 ];
 
 /** @param {Method} method */
 function request(method) {
   const { running, token, asText, requests } = state;
   const users = [...madeUpUsers().keys()].sort();
-  const text = requests.get(method.name)
-    ?? JSON.stringify(JSON.parse(method.example || "{}"), null, 2);
+  const text = requests.get(method.name) ?? example(method);
   return [
     h("label", { for: "request" }, "Request, in JSON"),
     h("textarea", {
@@ -70,44 +73,52 @@ function request(method) {
       rows: Math.min(24, Math.max(4, text.split("\n").length)),
     }, text),
     method.bytes && h("label", { class: "option" },
-      h("input", { type: "checkbox", "data-on": "asText", checked: asText && "" }),
+      h("input", { type: "checkbox", "data-on": "asText", checked: asText }),
       ` Bytes as text, not base64 (${method.bytes.join(", ")})`),
     users.length > 0 && h("label", { class: "option" }, "Call as ",
       h("select", { "data-on": "user" },
         h("option", { value: "" }, token ? "the token below" : "nobody"),
-        users.map((user) => h("option", { selected: user === state.user && "" }, user)))),
+        users.map((user) => h("option", { selected: user === state.user }, user)))),
     !usersToken() && h("details", {},
       h("summary", {}, "Token"),
       h("label", {}, "Bearer token, if the cluster requires one ",
         h("input", { type: "password", "data-on": "token", value: token, autocomplete: "off" }))),
-    running
-      ? button("Stop", "stop")
-      : button("Send", "send", { class: "primary", title: "Ctrl+Enter" }),
+    button("Send", "send",
+      { class: "primary", title: "Ctrl+Enter", "aria-disabled": `${!!running}` }),
+    button("Stop", "stop", { disabled: !running }),
   ];
 }
 
 /** @param {Method} method */
 function response(method) {
   const { outcome, isWell, messages = [] } = state.method === method.name ? state : {};
-  return [
+  return h("div", { id: "response" },
     h("p", { role: "status", class: isWell === false && "bad" }, outcome),
-    messages.map((text) => h("pre", { tabindex: 0 }, text)),
-  ];
+    messages.map(block));
 }
 
 /**
- * Converts the strings in fields with bytes. Bytes that are not text are `base64:...`.
- * @type {(json: unknown, names: string[], convert: (text: string) => string,
- *   isBytes?: boolean) => unknown}
+ * Converts the strings in fields with bytes. Bytes that are not text are `base64:...`. All else
+ * stays as it was typed: parsing would round large numbers, and hide a repeated field.
+ * @type {(json: string, names: string[], convert: (text: string) => string) => string}
  */
-function converted(json, names, convert, isBytes = false) {
-  if (typeof json === "string") return isBytes ? convert(json) : json;
-  if (Array.isArray(json)) return json.map((it) => converted(it, names, convert, isBytes));
-  if (json === null || typeof json !== "object") return json;
-  return Object.fromEntries(Object.entries(json).map(([name, value]) =>
-    [name, converted(value, names, convert, isBytes || names.includes(name))]));
+function converted(json, names, convert) {
+  JSON.parse(json);
+  /** @type {string[]} The current member of each open object. */
+  const path = [];
+  return json.replace(/("[^"\\]*(?:\\.[^"\\]*)*")\s*(:)?|[{}\s]/g, (token, text, colon) => {
+    if (token === "{") path.push("");
+    else if (token === "}") path.pop();
+    else if (colon) path[path.length - 1] = jsonName(JSON.parse(text));
+    else if (text && path.some((name) => names.includes(name))) {
+      return JSON.stringify(convert(JSON.parse(text)));
+    }
+    return token.trim();
+  });
 }
 
+/** @param {string} name */
+const jsonName = (name) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
 /** @param {string} text */
 const fromText = (text) =>
   text.startsWith("base64:") ? text.slice(7) : base64(encode(text));
@@ -117,7 +128,7 @@ function toText(base64) {
   return text === undefined || text.startsWith("base64:") ? `base64:${base64}` : text;
 }
 
-export async function send() {
+async function call() {
   const method = latest.methods.find((it) => it.name === state.open);
   if (state.running || !method) return;
   state.method = method.name;
@@ -125,17 +136,16 @@ export async function send() {
   const text = /** @type {HTMLTextAreaElement} */ ($("#request")).value;
   /** @type {(isWell: boolean, outcome: string) => void} */
   const say = (isWell, outcome) => Object.assign(state, { isWell, outcome });
-  /** @param {unknown} json */
+  /** @param {string} json It has 64-bit integers in quotes, so parsing changes none. */
   const add = (json) => {
-    const text = JSON.stringify(converted(json, names, toText), null, 2).slice(0, TEXT_SHOWN);
-    state.messages = [...state.messages, text].slice(-MESSAGES_SHOWN);
+    const text = JSON.stringify(JSON.parse(converted(json, names, toText)), null, 2);
+    state.messages = [...state.messages, text.slice(0, TEXT_SHOWN)].slice(-MESSAGES_SHOWN);
   };
   let message;
   try {
-    message = JSON.stringify(converted(JSON.parse(text || "{}"), names, fromText));
+    message = converted(text.trim() || "{}", names, fromText);
   } catch (error) {
-    say(false, `The request is not JSON: ${/** @type {Error} */ (error).message}`);
-    return draw();
+    return say(false, `The request is not JSON: ${/** @type {Error} */ (error).message}`);
   }
   // If the outcome of the last attempt is unknown, the same key makes a retry safe.
   const token = usersToken() ?? state.token;
@@ -150,14 +160,14 @@ export async function send() {
     if (method.streaming) {
       let received = 0;
       for await (const part of stream(method.name, "json", encode(message), options)) {
-        add(JSON.parse(decode(part)));
+        add(decode(part));
         say(true, `${plural(++received, "message")}, the stream is open`);
         draw();
       }
       say(true, `OK, ${plural(received, "message")}`);
     } else {
       const reply = await post(method.name, "json", message, options);
-      add(await reply.json());
+      add(await reply.text());
       const [index, node] = ["balsa-index", "balsa-node"].map((name) => reply.headers.get(name));
       const took = duration(performance.now() - begun);
       say(true, `OK, in ${took}, at index ${count(index ?? 0)}, by ${node}`);
@@ -174,17 +184,20 @@ export async function send() {
     say(isStopped, why + hint);
   }
   state.running = undefined;
-  draw();
 }
 
-/** @type {Actions} */
-export const CALL_ACTIONS = {
+export async function send() {
+  await call();
+  draw();
+  $("#response")?.scrollIntoView({ block: "nearest" });
+}
+
+onClick({
   send,
   stop: () => state.running?.abort(),
-};
+});
 
-/** @type {Inputs} */
-export const CALL_INPUTS = {
+onInput({
   request: (input) => state.requests.set(state.open, input.value),
   asText: (input) => { state.asText = input.checked; },
   token: (input) => { state.token = input.value; },
@@ -192,4 +205,4 @@ export const CALL_INPUTS = {
     state.user = input.value;
     draw();
   },
-};
+});

@@ -1,5 +1,6 @@
 // Calls in the Connect protocol, and an operator's session.
 
+import { notice } from "./console-dom.js";
 import { decode, hex, joined } from "./console-text.js";
 
 /** @import { Bytes } from "./console-text.js" */
@@ -11,6 +12,7 @@ import { decode, hex, joined } from "./console-text.js";
 
 export const ADMIN = "balsa.admin.v1.Admin/";
 export const OPERATOR = "balsa.admin.v1.Operator/";
+const ENDED = "Your session has ended: `balsa console` prints a new link.";
 
 /**
  * @type {{ session: string, operator?: string, operate?: string[],
@@ -61,6 +63,7 @@ export async function post(method, type, body, { token, key, signal } = {}) {
   const nodeMs = Date.parse(response.headers.get("date") ?? "") + 1000;
   if (nodeMs) clockOffsetMs = nodeMs - Date.now();
 
+  if (response.headers.get("balsa-session") === "none") expire(token);
   if (response.ok) return response;
   const text = await response.text();
   let failure = { code: `HTTP ${response.status}`, message: text };
@@ -111,14 +114,13 @@ export async function* stream(method, type, message, options) {
  * @type {<T>(work: (options: Options) => Promise<T>) => Promise<T>}
  */
 export async function operate(work) {
+  const token = session?.session;
   try {
-    return await work({ token: session?.session });
+    return await work({ token });
   } catch (error) {
-    if (error instanceof Failure && error.reason === "UNKNOWN_METHOD" && session) {
-      forget();
-      throw new Failure({ message: "Your session has ended: `balsa console` prints a new link." });
-    }
-    throw error;
+    if (!(error instanceof Failure && error.reason === "UNKNOWN_METHOD")) throw error;
+    expire(token);
+    throw new Error(ENDED, { cause: error });
   }
 }
 
@@ -133,6 +135,13 @@ function forget() {
   sessionStorage.removeItem("session");
 }
 
+/** @param {string} [token] A late response can be about an earlier session. */
+function expire(token) {
+  if (!token || token !== session?.session) return;
+  forget();
+  notice(ENDED, true);
+}
+
 /** Ends the session on the node, so that a copy of its token is useless. */
 export async function leave() {
   await call(`${ADMIN}EndConsoleSession`, { session: session?.session });
@@ -144,6 +153,9 @@ export async function enter() {
   const token = location.hash.match(/^#token=(\w+)$/)?.[1];
   if (!token) return;
   history.replaceState(null, "", location.pathname);
-  session = await call(`${ADMIN}ConsoleSession`, { token });
+  const begun = await call(`${ADMIN}ConsoleSession`, { token });
+  if (session) await leave();
+  session = begun;
+  notice("");
   sessionStorage.setItem("session", JSON.stringify(session));
 }

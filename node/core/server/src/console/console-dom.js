@@ -1,10 +1,19 @@
 // Elements, and the parts of the document that all pages share.
 
 /**
- * @typedef {Record<string, string | number | false | undefined>} Attributes
+ * @typedef {Record<string, string | number | boolean | undefined>} Attributes
  * @typedef {Record<string, (data: Record<string, string>) => unknown>} Actions
  * @typedef {Record<string, (input: HTMLInputElement) => unknown>} Inputs
  */
+
+/** @type {Actions} What buttons do, by their `data-do`. */
+export const ACTIONS = {};
+/** @type {Inputs} What changed inputs do, by their `data-on`. */
+export const INPUTS = {};
+/** @param {Actions} actions */
+export const onClick = (actions) => Object.assign(ACTIONS, actions);
+/** @param {Inputs} inputs */
+export const onInput = (inputs) => Object.assign(INPUTS, inputs);
 
 /** Has the open page rendered again. */
 export const draw = () => { document.dispatchEvent(new Event("draw")); };
@@ -58,11 +67,34 @@ export function morph(old, now) {
 
 /** @param {string} selector */
 export const $ = (selector) => /** @type {HTMLElement} */ (document.querySelector(selector));
-export const dialog = /** @type {HTMLDialogElement} */ ($("dialog"));
+const dialog = /** @type {HTMLDialogElement} */ ($("dialog"));
 
 /** @type {(text: string, action: string, attributes?: Attributes) => Element} */
 export const button = (text, action, attributes = {}) =>
   h("button", { "data-do": action, ...attributes }, text);
+
+/** @param {string} text */
+export const heading = (text) => h("h1", { tabindex: -1 }, text);
+/** @param {unknown[]} children */
+export const quiet = (...children) => h("p", { class: "quiet" }, children);
+/** @param {unknown[]} children */
+export const aside = (...children) => h("span", { class: "quiet" }, children);
+/** @param {string} text */
+export const code = (text) => h("code", {}, text);
+/** @param {string} text */
+export const block = (text) => h("pre", { tabindex: 0 }, text);
+
+/** @type {(purpose: string, right: string) => Element} */
+export const needsLink = (purpose, right) => quiet(
+  `To ${purpose}, open the link of `, code("balsa console"), `, with the permission "${right}".`);
+
+/** @param {string[]} names */
+export const titles = (names) => h("tr", {}, names.map((name) => h("th", { scope: "col" }, name)));
+
+/** @type {(label: string, names: string[], lines: unknown[]) => Element} */
+export const table = (label, names, lines) =>
+  h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": label },
+    h("table", {}, h("thead", {}, titles(names)), h("tbody", {}, lines)));
 
 /**
  * Has the browser save these blobs as one file.
@@ -75,9 +107,8 @@ export function save(blobs, name) {
 }
 
 /** @param {string} text */
-export function notice(text) {
-  $("#notice").textContent = text;
-  $("#notice").hidden = !text;
+export function notice(text, isBad = false) {
+  Object.assign($("#notice"), { textContent: text, className: isBad ? "bad" : "", hidden: !text });
 }
 
 /**
@@ -95,13 +126,15 @@ export function confirmed(question, text, yes) {
   });
 }
 
+onClick({ answer: ({ value = "" }) => dialog.close(value) });
+
 /** @param {() => unknown} work */
 export async function act(work) {
   notice("");
   try {
     await work();
   } catch (error) {
-    notice(/** @type {Error} */ (error).message);
+    notice(/** @type {Error} */ (error).message, true);
   }
   draw();
 }

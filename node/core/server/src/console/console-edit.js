@@ -2,25 +2,27 @@
 // preview. They are stored only if the row and the module are still those that were shown.
 
 import { may, operator } from "./console-connect.js";
-import { $, button, confirmed, draw, h, notice } from "./console-dom.js";
+import {
+  $, aside, block, button, code, confirmed, draw, h, notice, onClick, onInput, quiet, table,
+} from "./console-dom.js";
 import { bytesField, shown } from "./console-protobuf.js";
-import { cell, members, partOf, rawText, storeCells, table, valueCells } from "./console-row.js";
+import { cell, members, partOf, rawText, storeCells, valueCells } from "./console-row.js";
 import { TEXT_SHOWN, base64, bytes, count, joined, plural, time } from "./console-text.js";
 
-/** @import { Actions, Inputs } from "./console-dom.js" */
 /** @import { Collection, Page, Row } from "./console-row.js" */
 
 /**
  * `text` is what is typed, and `preview` the row that it gives. `done` is called after a change.
  * @typedef {{ module: string, page: Page, row: Row, of?: Collection, done: () => Promise<void>,
- *   text?: string, preview?: Row, error?: string, isSending?: boolean }} Opened
+ *   text?: string, preview?: Row, isSending?: boolean }} Opened
  */
 
 /** The field `mode` of a `RowEdit`, with the value REPLACE. */
 const REPLACE = [3 << 3, 2];
+const STALE = "Nothing was changed: the row or its module is newer. Choose \"Read again\".";
 
 /** @type {Opened | undefined} */
-let opened;
+export let opened;
 
 /** @param {Opened} [row] None closes it. */
 export function openRow(row) {
@@ -48,13 +50,12 @@ function whyLossy(row) {
 
 export function openedRow() {
   if (!opened) return undefined;
-  const { row, text, error } = opened;
+  const { row, text } = opened;
   const title = row.parts ? `${row.collection} ${partOf(row, "key") ?? ""}` : "Row";
   return h("section", { id: "row", tabindex: -1, "data-key": row.key },
     h("h2", {}, title),
     text === undefined ? details(opened) : editor(opened, text),
-    button("Close", "closeRow"),
-    h("p", { role: "alert", class: "bad" }, error));
+    button("Close", "closeRow"));
 }
 
 /** @param {Opened} own */
@@ -69,14 +70,14 @@ function details(own) {
   const readOnly = whyReadOnly(own);
   const lossy = whyLossy(own.row);
   return [
-    h("pre", { tabindex: 0 }, text),
-    h("p", { class: "quiet" }, times.map((ms) => `${ms} is ${time(ms)} UTC. `),
+    block(text),
+    quiet(times.map((ms) => `${ms} is ${time(ms)}. `),
       `${plural(bytes(value).length, "byte")}, stored under the key `,
-      h("code", {}, rawText(bytes(key)))),
+      code(rawText(bytes(key)))),
     lossy && h("p", { class: "bad" }, lossy),
-    readOnly ? h("p", { class: "quiet" }, readOnly) : [
+    readOnly ? quiet(readOnly) : [
       !lossy && button("Edit", "editRow"),
-      button("Remove", "removeRow", { disabled: own.isSending && "" }),
+      button("Remove", "removeRow", { disabled: own.isSending }),
     ],
   ];
 }
@@ -91,18 +92,18 @@ function editor({ row, preview, of, isSending }, text) {
       [before, after].map((it) => h("td", {}, it.get(name) ?? cell()))));
   return [
     h("label", { for: "value" }, "Value, in JSON",
-      unset.length > 0 && h("span", { class: "quiet" }, ` (not set: ${unset.join(", ")})`)),
+      unset.length > 0 && aside(` (not set: ${unset.join(", ")})`)),
     h("textarea", {
       id: "value", "data-on": "rowText", spellcheck: "false",
       rows: Math.min(24, text.split("\n").length + 1),
     }, text),
     h("div", { role: "status" }, changed.length > 0
       ? [table("Changes", ["Field", "Now", "After the edit"], changed),
-        h("p", { class: "quiet" }, "The checks in the module's methods do not run.")]
+        quiet("The checks in the module's methods do not run.")]
       : preview && h("p", {}, "Nothing would change.")),
     // Two buttons, so that a double click does not skip the preview.
     button("Preview", "previewRow"),
-    button("Save", "saveRow", { class: "primary", disabled: (!changed.length || isSending) && "" }),
+    button("Save", "saveRow", { class: "primary", disabled: (!changed.length || isSending) }),
   ];
 }
 
@@ -121,9 +122,7 @@ async function readPreview(own) {
   const { module, row, text } = own;
   /** @type {Page} */
   const page = await operator("Rows", { module, start: row.key, limit: 1, preview: text });
-  if (page.moduleHash !== own.page.moduleHash) {
-    throw new Error("Another version of the module is active. Read the row again.");
-  }
+  if (page.moduleHash !== own.page.moduleHash) throw new Error(STALE);
   const lossy = whyLossy(page.rows[0]);
   if (lossy) throw new Error(lossy);
   // More can be typed meanwhile.
@@ -150,6 +149,7 @@ async function store(own, next) {
       throw new Error(`Read the row again to see whether it has changed: ${error.message}`);
     })
     .finally(() => { own.isSending = false; });
+  if (["CONFLICT", "OTHER_VERSION"].includes(failure?.kind)) throw new Error(STALE);
   if (failure) throw new Error(`Nothing was changed: ${failure.message}`);
   if (opened === own) opened = undefined;
   await own.done();
@@ -162,35 +162,17 @@ async function remove(own) {
   if (await confirmed("Remove this row?", text, "Remove it")) await store(own);
 }
 
-/**
- * An action on the open row, whose error appears there.
- * @param {(own: Opened) => unknown} work
- */
-const onRow = (work) => async () => {
-  const own = opened;
-  if (!own) return;
-  own.error = undefined;
-  try {
-    await work(own);
-  } catch (error) {
-    if (opened !== own || !may("backup")) throw error;
-    own.error = /** @type {Error} */ (error).message;
-  }
-};
-
-/** @type {Actions} */
-export const EDIT_ACTIONS = {
-  editRow: onRow(edit),
-  previewRow: onRow(readPreview),
-  saveRow: onRow((own) => own.preview && store(own, own.preview)),
-  removeRow: onRow(remove),
+onClick({
+  editRow: () => opened && edit(opened),
+  previewRow: () => opened && readPreview(opened),
+  saveRow: () => opened?.preview && store(opened, opened.preview),
+  removeRow: () => opened && remove(opened),
   closeRow: () => openRow(),
-};
+});
 
-/** @type {Inputs} */
-export const EDIT_INPUTS = {
+onInput({
   rowText: ({ value }) => {
     if (opened) Object.assign(opened, { text: value, preview: undefined });
     draw();
   },
-};
+});

@@ -2,7 +2,10 @@
 // not move while an operator chooses one.
 
 import { may, operator } from "./console-connect.js";
-import { act, button, confirmed, h, notice } from "./console-dom.js";
+import {
+  act, button, code, confirmed, h, heading, needsLink, notice, onClick, quiet, table,
+} from "./console-dom.js";
+import { latest } from "./console-status.js";
 import { count, time } from "./console-text.js";
 
 /**
@@ -15,10 +18,11 @@ import { count, time } from "./console-text.js";
  *
  * What is listed. `cursors` has the start of this page, and of those before it.
  * @typedef {{ target: string, state: string, cursors: string[],
- *   page?: { effects?: Effect[], next?: string } }} List
+ *   page?: { effects?: Effect[], next?: string, paused?: boolean } }} List
  */
 
 const EFFECTS_SHOWN = 50;
+const LATE_MS = 2000;
 const STATES = { All: "", Waiting: "waiting", Held: "held", Failed: "failed" };
 
 /** @type {List} */
@@ -37,15 +41,11 @@ async function read(changes = {}) {
   own.page = await operator("Effects", request);
 }
 
-/**
- * @param {string} chosen The name of a target; empty: all.
- * @param {{ targets?: Target[], effectsPaused?: boolean }} status
- */
-export function effects(chosen, { targets = [], effectsPaused }) {
-  const title = h("h1", { tabindex: -1 }, "Effects");
-  if (!targets.length) {
-    return [title, h("p", { class: "quiet" }, "Modules send nothing: balsa.toml has no target.")];
-  }
+/** @param {string} chosen The name of a target; empty: all. */
+export function effects(chosen) {
+  const { targets = [], effectsPaused: isPaused } = latest.status;
+  const title = heading("Effects");
+  if (!targets.length) return [title, quiet("Modules send nothing: balsa.toml has no target.")];
   if (may("effects") && !isRead) {
     isRead = true;
     act(() => read({ target: chosen, cursors: [""] }));
@@ -53,18 +53,22 @@ export function effects(chosen, { targets = [], effectsPaused }) {
   const columns = ["Target", "Waiting", "Longest wait", "Held", "Failed", "Unknown"];
   return [
     title,
-    h("section", { class: effectsPaused && "warnings" },
-      h("h2", {}, effectsPaused ? "Sending is paused" : "Targets"),
-      h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "Targets" },
-        h("table", {},
-          h("thead", {}, h("tr", {}, columns.map((name) => h("th", { scope: "col" }, name)))),
-          h("tbody", {}, targets.map(counts)))),
-      may("effects") && (effectsPaused
+    h("section", { class: isPaused && "warnings" },
+      h("h2", {}, isPaused ? "Sending is paused" : "Targets"),
+      table("Targets", columns, targets.map(counts)),
+      may("effects") && (isPaused
         ? button("Resume", "resumeEffects", { class: "primary" })
         : button("Pause", "pauseEffects"))),
-    may("effects") ? listing() : h("p", { class: "quiet" },
-      "To list, retry and drop effects, open the link of ", h("code", {}, "balsa console"), "."),
+    may("effects") ? listing() : needsLink("list, retry and drop effects", "effects"),
   ];
+}
+
+/** For the page "Logs", which has no line for an effect while it waits. */
+export function unsent() {
+  const { targets = [], effectsPaused } = latest.status;
+  const late = targets.filter((it) => it.waiting && Number(it.oldestMs) > LATE_MS);
+  return h("p", { class: "warn" }, effectsPaused && "Sending is paused. ", late.map((it) =>
+    [h("a", { href: `#effects/${it.name}` }, `Effects wait for ${it.name}`), ". "]));
 }
 
 /** @param {Target} target */
@@ -85,19 +89,14 @@ function listing() {
     h("div", { class: "chips" }, Object.entries(STATES).map(([title, it]) =>
       button(title, "listEffects", { "data-state": it, "aria-pressed": `${it === state}` }))),
     h("ul", { class: "effects" }, page?.effects?.map(item)),
-    page && !page.effects && h("p", { class: "quiet" }, "No effects."),
+    page && !page.effects && quiet("No effects."),
     button("Refresh", "refreshEffects"),
-    button("Previous", "previousEffects", { disabled: cursors.length === 1 && "" }),
-    button("Next", "nextEffects", { disabled: !page?.next && "" }));
+    button("Previous", "previousEffects", { disabled: cursors.length === 1 }),
+    button("Next", "nextEffects", { disabled: !page?.next }));
 }
 
-/**
- * Identifies an effect. Several can have the same key.
- * @param {Effect} effect
- */
-function place({ target, number }) {
-  return `${target}/${number}`;
-}
+/** @param {Effect} effect Its key does not identify it: several can have the same. */
+const place = ({ target, number }) => `${target}/${number}`;
 
 /** @param {Effect} effect */
 function item(effect) {
@@ -105,12 +104,12 @@ function item(effect) {
   return h("li", { "data-key": key },
     h("div", {},
       h("strong", { class: state !== "waiting" && "bad" }, state), ` ${module} → ${target} `,
-      h("code", {}, method, " ", path),
+      code(`${method ?? ""} ${path ?? ""}`),
       h("div", {}, reason, attempts && ` (failed attempts: ${count(attempts)})`),
-      effect.requestExcerpt && h("div", {}, "Request: ", h("code", {}, effect.requestExcerpt)),
-      effect.excerpt && h("div", {}, "Answer: ", h("code", {}, effect.excerpt)),
-      effect.tagText && h("div", {}, "Tag: ", h("code", {}, effect.tagText)),
-      h("div", { class: "quiet" }, `${time(timeMs)} · `, h("code", {}, key))),
+      effect.requestExcerpt && h("div", {}, "Request: ", code(effect.requestExcerpt)),
+      effect.excerpt && h("div", {}, "Answer: ", code(effect.excerpt)),
+      effect.tagText && h("div", {}, "Tag: ", code(effect.tagText)),
+      h("div", { class: "quiet" }, `${time(timeMs)} · `, code(key))),
     h("div", {},
       queue !== "UNKNOWN" && button("Retry", "retryEffect", { "data-effect": place(effect) }),
       button("Drop", "dropEffect", { "data-effect": place(effect) })));
@@ -133,9 +132,10 @@ async function change(verb, at) {
   if (!await confirmed(`${verb} effect ${key}?`, text, `${verb} it`)) return;
   const request = { kind: verb.toUpperCase(), target, queue, first: number, last: number };
   const changed = await operator("ChangeEffects", request);
-  const done = verb === "Drop" ? "was dropped" : "was retried";
-  notice(`Effect ${key} ${changed.count ? done : "is no longer in that state"}.`);
   await read();
+  const retried = list.page?.paused ? "is queued, but sending is paused" : "was retried";
+  const done = verb === "Drop" ? "was dropped" : retried;
+  notice(`Effect ${key} ${changed.count ? done : "is no longer in that state"}.`);
 }
 
 /**
@@ -148,8 +148,7 @@ async function turn(verb, text) {
   await read();
 }
 
-/** @type {Record<string, (data: Record<string, string>) => Promise<void>>} */
-export const EFFECT_ACTIONS = {
+onClick({
   listEffects: ({ state }) => read({ state, cursors: [""] }),
   refreshEffects: () => read(),
   previousEffects: () => read({ cursors: list.cursors.slice(0, list.cursors.length - 1 || 1) }),
@@ -161,4 +160,4 @@ export const EFFECT_ACTIONS = {
   pauseEffects: () => turn("Pause", "Effects wait. Once an outbox is full, commands are refused."),
   resumeEffects: () =>
     turn("Resume", "After a restore, targets may have received some of these effects before."),
-};
+});

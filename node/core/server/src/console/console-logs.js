@@ -1,7 +1,9 @@
 // The page "Logs". It follows this node while it is open, and shows the newest line first.
 
-import { may, operate, stream } from "./console-connect.js";
-import { button, draw, h } from "./console-dom.js";
+import { OPERATOR, may, operate, stream } from "./console-connect.js";
+import { button, draw, h, heading, needsLink, onClick, onInput, quiet } from "./console-dom.js";
+import { unsent } from "./console-effects.js";
+import { latest } from "./console-status.js";
 import { count, decode, encode, time } from "./console-text.js";
 
 /**
@@ -39,8 +41,8 @@ async function follow(module) {
     { module, level, kinds: kind ? [kind] : [], text, limit: LINES_SHOWN, follow: true };
   /** @param {{ token?: string }} options */
   const read = async ({ token }) => {
-    const [method, message] = ["balsa.admin.v1.Operator/Logs", encode(JSON.stringify(request))];
-    for await (const part of stream(method, "json", message, { token, signal })) {
+    const message = encode(JSON.stringify(request));
+    for await (const part of stream(`${OPERATOR}Logs`, "json", message, { token, signal })) {
       /** @type {Lines} */
       const { lines = [], end, lostIndex, lostQueries } = JSON.parse(decode(part));
       if (request.after && (lostIndex || lostQueries)) {
@@ -61,20 +63,19 @@ async function follow(module) {
 /**
  * @param {string} chosen The name of a module; empty: all.
  * @param {string[]} modules
- * @param {string} node
  */
-export function logs(chosen, modules, node) {
-  const title = h("h1", { tabindex: -1 }, "Logs");
+export function logs(chosen, modules) {
+  const title = heading("Logs");
   if (!may("backup")) {
     forget();
-    return [title, h("p", { class: "quiet" }, "To read what modules log, open the link of ",
-      h("code", {}, "balsa console"), ", as an operator who may read rows.")];
+    return [title, needsLink("read what modules log", "backup")];
   }
   if (!following) follow(chosen);
   const { lines, error, stop } = following ?? {};
   const isPaused = stop?.signal.aborted;
   return [
     title,
+    unsent(),
     h("nav", { class: "chips", "aria-label": "Modules" }, ["", ...modules].map((name) =>
       h("a", { href: `#logs/${name}`, "aria-current": name === chosen && "true" },
         name || "All modules"))),
@@ -89,9 +90,9 @@ export function logs(chosen, modules, node) {
         isPaused ? button("Follow", "followLogs") : button("Pause", "pauseLogs")),
       error && !isPaused
         ? h("p", { class: "bad" }, `Not following: ${error}`)
-        : h("p", { class: "quiet" }, `Newest first. Of queries, only those that ${node} has run.`),
+        : quiet(`Newest first. Of queries, only those that ${latest.status.answeredBy} has run.`),
       h("ul", { class: "logs" }, lines?.map(item)),
-      lines?.length === 0 && h("p", { class: "quiet" }, "No lines.")),
+      lines?.length === 0 && quiet("No lines.")),
   ];
 }
 
@@ -114,21 +115,19 @@ function item({ index, timeMs, level, module, source, text }) {
     h("pre", {}, text));
 }
 
-/** @type {Record<string, (data: Record<string, string>) => void>} */
-export const LOG_ACTIONS = {
+onClick({
   filterLogs: ({ name, value }) => {
     Object.assign(filter, { [name]: value });
     forget();
   },
   pauseLogs: () => following?.stop.abort(),
   followLogs: forget,
-};
+});
 
-/** @type {Record<string, (input: HTMLInputElement) => void>} */
-export const LOG_INPUTS = {
+onInput({
   logText: ({ value }) => {
     filter.text = value;
     forget();
     draw();
   },
-};
+});

@@ -1,6 +1,6 @@
 // The page "Modules".
 
-import { h } from "./console-dom.js";
+import { aside, h, heading, quiet, table, titles } from "./console-dom.js";
 import { historyRow, pushing } from "./console-push.js";
 import { RUN_MS, chart, figures, sum, taskKey } from "./console-rates.js";
 import { latest, methodKind, ownStatus } from "./console-status.js";
@@ -11,7 +11,7 @@ import { trialReport } from "./console-trial.js";
 
 export function modules() {
   return [
-    h("h1", { tabindex: -1 }, "Modules"),
+    heading("Modules"),
     pushing(),
     (ownStatus()?.modules ?? []).map(section),
     h("details", {},
@@ -27,13 +27,10 @@ function section(module) {
   const tasks = (latest.status.tasks ?? []).filter((task) => task.module === module.name);
   const runs = (latest.status.taskRuns ?? []).filter((task) => task.module === module.name);
   const changes = (latest.status.changes ?? []).filter((change) => change.name === module.name);
-  /** @type {(first: string, rate: string, fuel: string) => Element} */
-  const titles = (first, rate, fuel) => h("tr", {},
-    [first, rate, "Errors per second", "Median", "p99", fuel]
-      .map((title) => h("th", { scope: "col" }, title)));
+  const common = ["Errors per second", "Median", "p99"];
   return h("section", { "data-key": module.name },
-    h("h2", {}, module.name, h("span", { class: "quiet" }, ` ${module.version}`)),
-    h("p", { class: "quiet" },
+    h("h2", {}, module.name, aside(` ${module.version}`)),
+    quiet(
       `${digits(module.hash)}, ${size(module.size)}, active since index `,
       `${count(module.generation)}. A call has up to ${size(module.memoryBytes)} of memory.`),
     module.maxBytes && h("p", {},
@@ -43,13 +40,12 @@ function section(module) {
       h("li", { class: "warn" }, `Changing to ${digits(hash)}: ${stage}`))),
     h("div", {}, trialReport(latest.history.find((it) => it.name === module.name && it.trial))),
     h("ul", { class: "tasks", "aria-label": "Work and timers" }, tasks.map(taskItem)),
-    h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "Methods" },
-      h("table", {},
-        h("thead", {}, titles("Method", "Calls per second", "Fuel of a call")),
-        h("tbody", {}, methods.map((method) => row(method, module))),
-        runs.length > 0 && h("tbody", {},
-          titles("Timer or handler", "Runs per second", "Fuel of a run"),
-          runs.map((task) => taskRow(task, module))))));
+    table("Methods", ["Method", "Calls per second", ...common, "Fuel of a call"], [
+      methods.map((method) => row(method, module)),
+      runs.length > 0
+        && titles(["Timer or handler", "Runs per second", ...common, "Fuel of a run"]),
+      runs.map((task) => taskRow(task, module)),
+    ]));
 }
 
 /** @param {Task} task */
@@ -72,7 +68,7 @@ function row(method, module) {
   return h("tr", {},
     h("th", { scope: "row" },
       h("a", { href: `#call/${method.name}`, title: service }, name),
-      h("span", { class: "quiet" }, ` ${methodKind(method)}`)),
+      aside(` ${methodKind(method)}`)),
     cells(figures(method.name), runs, fuel, limit));
 }
 
@@ -80,7 +76,7 @@ function row(method, module) {
 function taskRow(task, module) {
   const { name, kind, runs = 0, fuel = 0 } = task;
   return h("tr", {},
-    h("th", { scope: "row" }, name, h("span", { class: "quiet" }, ` ${kind}`)),
+    h("th", { scope: "row" }, name, aside(` ${kind}`)),
     cells(figures(taskKey(task), RUN_MS), Number(runs), Number(fuel), Number(module.commandFuel)));
 }
 

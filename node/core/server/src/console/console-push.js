@@ -4,13 +4,14 @@
 // full review. It has no deadline, since a review can take minutes, and ends with its stream.
 
 import { OPERATOR, may, operate, session, stream } from "./console-connect.js";
-import { button, confirmed, draw, h, notice } from "./console-dom.js";
+import {
+  act, aside, button, confirmed, draw, h, needsLink, onClick, onInput, quiet,
+} from "./console-dom.js";
 import { bytesField, field, fields } from "./console-protobuf.js";
 import { latest } from "./console-status.js";
 import { count, decode, encode, joined, time } from "./console-text.js";
 import { remarks, trialVerdict } from "./console-trial.js";
 
-/** @import { Actions, Inputs } from "./console-dom.js" */
 /** @import { Field } from "./console-protobuf.js" */
 /** @import { Activation } from "./console-status.js" */
 /** @import { Bytes } from "./console-text.js" */
@@ -37,7 +38,7 @@ export function historyRow(it) {
     ? `activated${it.activated.fromVersion ? ` in place of ${it.activated.fromVersion}` : ""}`
     : it.refused ? "refused" : it.dropped ? "deleted with its state" : "stopped";
   return [
-    h("span", { class: "quiet" }, `${time(it.timeMs)} · ${count(it.index)} `),
+    aside(`${time(it.timeMs)} · ${count(it.index)} `),
     h("strong", {}, `${it.name} ${it.version ?? ""}`), ` ${what}${by}`,
     it.trial && `; ${trialVerdict(it.trial)}`,
     explanation(it),
@@ -55,10 +56,7 @@ const explanation = ({ activated, refused, trial }) => [
 ];
 
 export function pushing() {
-  if (!may("modules")) {
-    return h("p", { class: "quiet" }, "To push a module here, open the link of ",
-      h("code", {}, "balsa console"), ".");
-  }
+  if (!may("modules")) return needsLink("push a module here", "modules");
   return h("section", { class: "drop", "data-drop": "" },
     h("label", {}, h("strong", {}, "Push a module: "), "drop a .wasm file here, or choose one ",
       h("input", { type: "file", accept: ".wasm,.zst", "data-on": "file" })),
@@ -72,7 +70,7 @@ function progress(file, { isPush, skipsTrial, stage, unchecked, objections, resu
   if (!result) {
     return [
       h("p", {}, `${file}: ${stage}`),
-      isPush && h("p", { class: "quiet" }, "Closing this tab cancels the push."),
+      isPush && quiet("Closing this tab cancels the push."),
       isPush && !skipsTrial && button("Skip the trial", "hotfix"),
       cancel,
     ];
@@ -132,6 +130,7 @@ async function send(how) {
     });
   } catch (error) {
     attempt.error = /** @type {Error} */ (error).message;
+    if (!session) forget();
   }
   if (attempt.isPush && attempt.result && attempt.objections.length === 0) delete file.wasm;
   draw();
@@ -176,7 +175,7 @@ function activation(encoded) {
   };
 }
 
-function forget() {
+export function forget() {
   chosen?.attempt?.stop.abort();
   chosen = undefined;
 }
@@ -184,20 +183,34 @@ function forget() {
 /** @param {File} [file] */
 export async function choose(file) {
   if (!file) return;
-  if (file.size > PUSH_BYTES_MAX) {
-    notice(`${file.name} is too large for a browser. Use \`balsa module push\`.`);
-    return;
-  }
-  notice("");
-  const wasm = new Uint8Array(await file.arrayBuffer());
   forget();
+  if (file.size > PUSH_BYTES_MAX) {
+    throw new Error(`${file.name} is too large for a browser. Use \`balsa module push\`.`);
+  }
+  const wasm = new Uint8Array(await file.arrayBuffer());
   chosen = { name: file.name, wasm, allowed: [] };
   await send({ isPush: false });
 }
 
-/** @type {Actions} */
-export const PUSH_ACTIONS = {
-  push: () => send({ isPush: true }),
+/**
+ * Goes on after an attempt, and accepts its objections. `allow_breaking` would also accept whatever
+ * the review finds later.
+ * @param {boolean} [activates]
+ */
+async function proceed(activates) {
+  if (!chosen?.attempt) return;
+  const { isPush, skipsTrial, objections } = chosen.attempt;
+  const how = { isPush: activates || isPush, skipsTrial };
+  const ids = [...chosen.allowed, ...objections];
+  const risk = `Calls may fail or get wrong results. You accept: ${ids.join(", ")}.`;
+  const question = `Activate ${chosen.name} despite its review?`;
+  if (how.isPush && ids.length > 0 && !await confirmed(question, risk, "Activate it")) return;
+  chosen.allowed = ids;
+  await send(how);
+}
+
+onClick({
+  push: () => proceed(true),
   hotfix: async () => {
     const running = chosen?.attempt;
     const risk = "The version is activated without trying calls or the invariant.";
@@ -206,17 +219,14 @@ export const PUSH_ACTIONS = {
     if (running?.result || running !== chosen?.attempt) return;
     await send({ isPush: true, skipsTrial: true });
   },
-  // Only these ids: `allow_breaking` would also accept whatever the review finds later.
-  accept: async () => {
-    if (!chosen?.attempt) return;
-    const { isPush, skipsTrial, objections } = chosen.attempt;
-    chosen.allowed.push(...objections);
-    await send({ isPush, skipsTrial });
-  },
+  accept: () => proceed(),
   forget,
-};
+});
 
-/** @type {Inputs} */
-export const PUSH_INPUTS = {
-  file: (input) => choose(input.files?.[0]),
-};
+onInput({
+  file(input) {
+    act(() => choose(input.files?.[0]));
+    // Otherwise, choosing the same path again would be no change.
+    input.value = "";
+  },
+});

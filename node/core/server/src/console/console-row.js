@@ -118,10 +118,3 @@ export function valueCells(row, fields) {
 export const cell = (json) => (json === undefined
   ? h("span", { class: "quiet", title: "not set" }, "–")
   : json.replace(/^"(?!\s)([^\\]+)(?<!\s)"$/, "$1"));
-
-/** @type {(label: string, titles: string[], lines: Element[]) => Element} */
-export const table = (label, titles, lines) =>
-  h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": label },
-    h("table", {},
-      h("thead", {}, h("tr", {}, titles.map((title) => h("th", { scope: "col" }, title)))),
-      h("tbody", {}, lines)));

@@ -2,33 +2,36 @@
 // up their keys. Other rows are shown as bytes, except the entries of the built-in store.
 
 import { may, operator } from "./console-connect.js";
-import { $, button, draw, h, notice, save } from "./console-dom.js";
-import { openRow, openedRow } from "./console-edit.js";
-import { shown } from "./console-protobuf.js";
 import {
-  STORE, cell, jsonLine, partOf, rawText, storeCells, table, valueCells,
-} from "./console-row.js";
+  $, aside, button, draw, h, heading, needsLink, notice, onClick, onInput, quiet, save, table,
+} from "./console-dom.js";
+import { openRow, opened, openedRow } from "./console-edit.js";
+import { shown } from "./console-protobuf.js";
+import { STORE, cell, jsonLine, partOf, rawText, storeCells, valueCells } from "./console-row.js";
+import { ownStatus } from "./console-status.js";
 import { base64, bytes, count, decode, encode, joined, plural } from "./console-text.js";
 
-/** @import { Actions, Inputs } from "./console-dom.js" */
 /** @import { Collection, Page, Row } from "./console-row.js" */
 
 /**
  * @typedef {{ module: string, start: string, end: string, decode: boolean, collection?: string,
- *   key?: string[], keyIsStart?: boolean, reverse?: boolean }} Query
+ *   key?: string[], keyIsStart?: boolean, reverse?: boolean, withEntries?: boolean }} Query
  * @typedef {{ start?: string, end?: string }} Bound
  *
  * A range of keys that can be chosen. A declared collection has the labels of its lookup.
  * @typedef {{ title: string, start: Uint8Array, end: Uint8Array, key?: string[],
  *   isIndex?: boolean }} Group
  *
- * What is shown. `starts` tells where this page begins, and those before it.
+ * What is shown. `starts` tells where this page begins, and those before it. The groups are
+ * those of the module's `generation`.
  * @typedef {{ module: string, groups: Group[], group: Group, isDeclared: boolean, typed: string[],
  *   isStart: boolean, isReversed?: boolean, starts: Bound[], page?: Page, error?: string,
- *   exported?: number }} State
+ *   exported?: number, readAt?: number, generation?: string, isReading?: boolean }} State
  */
 
 const ROWS_SHOWN = 50;
+/** The node logs each read. */
+const FOLLOW_MS = 2000;
 const GROUPS_MAX = 64;
 const CELL_SHOWN = 200;
 /** How the names of the SDK's own collections begin. */
@@ -41,25 +44,23 @@ const ENTRIES = { title: "entries", start: encode("k"), end: encode("l") };
 
 /** @type {(module: string) => State} */
 const stateOf = (module) =>
-  ({ module, groups: [], group: ALL, isDeclared: false, typed: [], isStart: false, starts: [] });
+  ({ module, groups: [], group: ALL, isDeclared: false, typed: [], isStart: false, starts: [{}] });
 
 let state = stateOf("");
-
-// ---- The page
+window.addEventListener("hashchange", () => {
+  Object.assign(state, { page: undefined, error: "", readAt: 0, generation: "" });
+  if (opened?.text === undefined) openRow();
+});
 
 /**
  * @param {string} module The one that is chosen, if any.
  * @param {string[]} all
  */
 export function rows(module, all) {
-  const title = h("h1", { tabindex: -1 }, "Rows");
-  if (!may("backup")) {
-    return [title, h("p", {}, "Only operators can see what modules have stored. Open the link of ",
-      h("code", {}, "balsa console"), ".")];
-  }
-  if (module && module !== state.module) open(module);
+  if (!may("backup")) return [heading("Rows"), needsLink("see what modules have stored", "backup")];
+  if (module) follow(module);
   return [
-    title,
+    heading("Rows"),
     h("nav", { class: "chips", "aria-label": "Modules" }, all.map((name) =>
       h("a", { href: `#rows/${name}`, "aria-current": name === module && "true" }, name))),
     module && h("section", { "data-key": module },
@@ -67,7 +68,7 @@ export function rows(module, all) {
       state.isDeclared && h("details", {},
         h("summary", { class: "quiet" }, "The SDK's own collections"), chips(true)),
       lookup(),
-      state.error && h("pre", { class: "bad" }, state.error),
+      state.error && [h("pre", { class: "bad" }, state.error), button("Read again", "again")],
       state.page && listed(state.page)),
     module && openedRow(),
   ];
@@ -87,13 +88,14 @@ function lookup() {
   return h("div", { class: "lookup", "data-key": title },
     key.map((label, at) => h("label", {}, `${label} `,
       h("input", { type: "search", "data-on": "find", "data-at": at, value: state.typed[at] }))),
-    key.some((label) => /: (string|bytes)$/.test(label)) && h("label", {},
-      h("input", { type: "checkbox", "data-on": "isStart", checked: state.isStart && "" }),
-      " The last text is only a start"),
-    h("label", {},
-      h("input", { type: "checkbox", "data-on": "isReversed", checked: state.isReversed && "" }),
-      " Newest first ", h("span", { class: "quiet" }, "(highest key)")));
+    key.some((label) => /: (string|bytes)$/.test(label))
+      && option("isStart", " The last text is only a start"),
+    option("isReversed", " Newest first ", aside("(highest key)")));
 }
+
+/** @type {(name: "isStart" | "isReversed", ...label: unknown[]) => Element} */
+const option = (name, ...label) => h("label", {},
+  h("input", { type: "checkbox", "data-on": "option", name, checked: state[name] }), label);
 
 /** @param {Page} page */
 function listed(page) {
@@ -102,15 +104,16 @@ function listed(page) {
   const none = page.more ? "This page has only rows of the SDK." : "There are no rows.";
   const { starts, exported } = state;
   return [
-    h("div", { class: "rows" }, all.length ? tabled(page, all) : h("p", { class: "quiet" }, none)),
+    h("div", { class: "rows" }, all.length ? tabled(page, all) : quiet(none)),
     h("p", {},
-      button("Back", "back", { disabled: starts.length < 2 && "" }),
-      button("Next", "next", { disabled: !page.more && "" }),
+      button("Back", "back", { disabled: starts.length < 2 }),
+      button("Next", "next", { disabled: !page.more }),
       button("Read again", "again"),
       exported === undefined
         ? button("Export JSON lines", "export")
-        : button(`${plural(exported, "row")} read`, "export", { disabled: "" }),
-      h("span", { class: "quiet" }, ` At index ${count(Number(page.index ?? 0))}`)),
+        : button(`${plural(exported, "row")} read`, "export", { disabled: true }),
+      aside(` At index ${count(page.index ?? 0)}`,
+        opened && ", until you close the row")),
   ];
 }
 
@@ -175,10 +178,8 @@ function tabled(page, positions) {
   return table("Rows", ["", ...columns.map((name) => name.replace(/^[.:]/, ""))], lines);
 }
 
-// ---- Reading
-
 /**
- * @param {Partial<Query> & { limit?: number, withEntries?: boolean }} request
+ * @param {Partial<Query> & { limit?: number }} request
  * @returns {Promise<Page>}
  */
 async function ask(request) {
@@ -228,37 +229,55 @@ async function foundGroups(module) {
   return groups;
 }
 
-/** @param {string} module */
-async function open(module) {
-  const own = stateOf(module);
-  state = own;
-  openRow();
-  try {
-    const { collections = [] } = await ask({ module, decode: true, limit: 1 });
-    // An item can have the name of a map.
-    const groups = [...Map.groupBy(collections, (it) => it.name)].map(([name, all]) => ({
-      ...named(name),
-      key: all.find((it) => it.key)?.key ?? [],
-      isIndex: all.some((it) => it.kind === "index"),
-    }));
-    own.isDeclared = groups.length > 0;
-    if (module === STORE && !own.isDeclared) {
-      Object.assign(own, { groups: [ENTRIES, ALL], group: ENTRIES });
-    } else own.groups = [ALL, ...own.isDeclared ? groups : await foundGroups(module)];
-    if (state === own) await read();
-  } catch (error) {
-    own.error = /** @type {Error} */ (error).message;
-    draw();
+/**
+ * Reads the groups, unless the module is the same. The chosen group stays if it still exists.
+ * @param {State} own
+ */
+async function readGroups(own) {
+  const { module } = own;
+  const generation = ownStatus()?.modules?.find((it) => it.name === module)?.generation ?? "0";
+  if (own.generation === generation) return;
+
+  const { collections = [] } = await ask({ module, decode: true, limit: 1 });
+  // An item can have the name of a map.
+  const declared = [...Map.groupBy(collections, (it) => it.name)].map(([name, all]) => ({
+    ...named(name),
+    key: all.find((it) => it.key)?.key ?? [],
+    isIndex: all.some((it) => it.kind === "index"),
+  }));
+  const isDeclared = declared.length > 0;
+  const groups = module === STORE && !isDeclared
+    ? [ENTRIES, ALL]
+    : [ALL, ...isDeclared ? declared : await foundGroups(module)];
+
+  const kept = own.groups.length > 0 && groups.find((it) => it.title === own.group.title);
+  if (!kept) {
+    own.typed = [];
+    own.starts.splice(1);
   }
+  Object.assign(own, { generation, isDeclared, groups, group: kept || groups[0] });
+}
+
+/**
+ * Reads the page at a visit, and then regularly, unless a row is open.
+ * @param {string} module
+ */
+function follow(module) {
+  if (module !== state.module) {
+    state = stateOf(module);
+    openRow();
+  }
+  const { readAt, isReading } = state;
+  if (!readAt || (performance.now() - readAt > FOLLOW_MS && !isReading && !opened)) readAgain();
 }
 
 /**
  * The rows of the chosen group that have the typed key.
- * @returns {Query}
+ * @type {(own: State) => Query}
  */
-function query() {
-  const { module, group, typed, isStart, isDeclared, isReversed: reverse } = state;
-  const all = { module, start: base64(group.start), end: base64(group.end), decode: true, reverse };
+function query({ module, group, typed, isStart, isDeclared, isReversed: reverse }) {
+  const range = { start: base64(group.start), end: base64(group.end) };
+  const all = { ...range, module, decode: true, reverse, withEntries: group.isIndex };
   const key = Array.from(typed.slice(0, typed.findLastIndex(Boolean) + 1), (text) => text ?? "");
   if (!key.length) return all;
   if (isDeclared) return { ...all, collection: group.title, key, keyIsStart: isStart };
@@ -272,13 +291,11 @@ function query() {
  * @param {Bound[]} starts
  */
 async function read(starts = [{}]) {
-  state.starts = starts;
-  const withEntries = state.group.isIndex;
-  const result = await ask({ ...query(), ...starts.at(-1), withEntries, limit: ROWS_SHOWN }).then(
-    (page) => ({ page, error: undefined }),
-    (error) => ({ page: undefined, error: error.message }),
-  );
-  if (state.starts === starts) Object.assign(state, result);
+  const own = Object.assign(state, { starts, isReading: true, readAt: performance.now() });
+  const result = await readGroups(own)
+    .then(() => ask({ ...query(own), ...starts.at(-1), limit: ROWS_SHOWN }))
+    .then((page) => ({ page, error: "" }), (error) => ({ page: undefined, error: error.message }));
+  if (own.starts === starts) Object.assign(own, result, { isReading: false });
   draw();
 }
 
@@ -286,7 +303,7 @@ const readAgain = () => read([...state.starts]);
 
 /** Saves all rows of the query, not only those of this page. */
 async function exportRows() {
-  const [own, request] = [state, query()];
+  const [own, request] = [state, query(state)];
   const name = state.group === ALL ? state.module : `${state.module}-${state.group.title}`;
   // Browsers can move blobs to the disk, so the rows need not fit in memory.
   const received = [];
@@ -296,7 +313,7 @@ async function exportRows() {
     for (let more = true; more;) {
       draw();
       const page = await ask(request);
-      received.push(new Blob(page.rows.map(jsonLine)));
+      received.push(new Blob(page.rows.map((_, at) => jsonLine(rowAt(page, at)))));
       own.exported += page.rows.length;
       indexes.add(page.index);
       more = Boolean(page.more);
@@ -311,8 +328,7 @@ async function exportRows() {
   }
 }
 
-/** @type {Actions} */
-export const ROW_ACTIONS = {
+onClick({
   group: ({ at }) => {
     const group = state.groups[Number(at)];
     if (group !== state.group) Object.assign(state, { group, typed: [], page: undefined });
@@ -320,6 +336,7 @@ export const ROW_ACTIONS = {
     return read();
   },
   again: () => {
+    state.generation = "";
     openRow();
     return readAgain();
   },
@@ -334,20 +351,15 @@ export const ROW_ACTIONS = {
     draw();
     $("#row").focus();
   },
-};
+});
 
-/** @type {Inputs} */
-export const ROW_INPUTS = {
+onInput({
   find: (input) => {
     state.typed[Number(input.dataset.at)] = input.value;
     return read();
   },
-  isReversed: (input) => {
-    state.isReversed = input.checked;
+  option: ({ name, checked }) => {
+    Object.assign(state, { [name]: checked });
     return read();
   },
-  isStart: (input) => {
-    state.isStart = input.checked;
-    return read();
-  },
-};
+});

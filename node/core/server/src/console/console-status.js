@@ -3,6 +3,7 @@
 import { ADMIN, call, session } from "./console-connect.js";
 import { plural } from "./console-text.js";
 
+/** @import { Target } from "./console-effects.js" */
 /** @import { Trial } from "./console-trial.js" */
 
 /**
@@ -19,7 +20,7 @@ import { plural } from "./console-text.js";
  *   methods?: (Counters & { method: string })[], recent?: Record<string, string>[] }} Member
  * @typedef {{ nodes: Member[], clusterId?: string, answeredBy?: string, warnings?: string[],
  *   changes?: Record<string, string>[], archive?: Record<string, string>, taskRuns?: TaskRuns[],
- *   tasks?: Task[], effectsPaused?: boolean }} Status
+ *   tasks?: Task[], effectsPaused?: boolean, targets?: Target[] }} Status
  * @typedef {{ module: string, text: string, detail?: string, stalled?: boolean, doneRows?: string,
  *   totalRows?: string, remainingMs?: string, pauseMs?: string }} Task
  * @typedef {{ name: string, module: string, query?: boolean, streaming?: boolean,
@@ -50,15 +51,15 @@ export const methodKind = (method) =>
   (method.streaming || method.clientStreaming ? "stream" : method.query ? "query" : "command");
 
 /**
- * The last log index for which all nodes report a digest, and whether the digests are equal.
- * @type {(nodes: Member[]) => { index?: string, same?: boolean }}
+ * The nodes that report digests, the last log index that all have, and whether they agree there.
+ * @type {(nodes: Member[]) => { compared: Member[], index?: string, same?: boolean }}
  */
 export function agreement(nodes) {
-  const digests = nodes.filter((node) => node.reachable && node.recent?.length)
-    .map((node) => new Map(node.recent?.map((it) => [it.index, it.digest])));
+  const compared = nodes.filter((node) => node.reachable && node.recent?.length);
+  const digests = compared.map((node) => new Map(node.recent?.map((it) => [it.index, it.digest])));
   const index = [...(digests[0]?.keys() ?? [])].findLast((at) => digests.every((it) => it.has(at)));
-  if (!index) return {};
-  return { index, same: new Set(digests.map((it) => it.get(index))).size === 1 };
+  if (!index || compared.length < 2) return { compared: [] };
+  return { compared, index, same: new Set(digests.map((it) => it.get(index))).size === 1 };
 }
 
 /** The health of the cluster, and its reason. */
@@ -69,7 +70,7 @@ export function health() {
   /** @param {(node: Member) => unknown} is */
   const names = (is) => nodes.filter(is).map((node) => node.name).join(", ");
   const [away, fenced] = [names((node) => !node.reachable), names((node) => node.fenced)];
-  const { same } = agreement(nodes);
+  const { compared, same } = agreement(nodes);
   if (!clusterId) return ["warn", "Waiting for the first members to bootstrap the cluster."];
   const restored = names((node) => node.restored);
   if (restored) return [leader ? "warn" : "bad", `A restored volume keeps ${restored} waiting.`];
@@ -78,14 +79,14 @@ export function health() {
   if (same === false) return ["bad", "The states of the members differ."];
   if (away) return ["warn", `No answer from ${away}. ${leader} leads.`];
   if (warnings.length) return ["warn", `${leader} leads. ${plural(warnings.length, "warning")}.`];
-  const states = same && nodes.length > 1 ? ", and all states agree" : "";
+  const states = compared.length === nodes.length ? ", and all states agree" : "";
   return ["good", `All is well: ${leader} leads ${plural(nodes.length, "member")}${states}.`];
 }
 
 export async function readStatus() {
   const signal = AbortSignal.timeout(TIMEOUT_MS);
-  // With access rules, only operators get the details of tasks and of the archive.
-  const token = (latest.status.tasks || latest.status.archive) && session?.session;
+  // Operators get more details, and learn that their session has ended.
+  const token = session?.session;
   latest.status = { nodes: [], ...await call(`${ADMIN}Status`, {}, { signal, token }) };
 }
 

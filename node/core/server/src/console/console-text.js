@@ -15,7 +15,7 @@ export const rate = (number) =>
 /** @type {(number: number, noun: string) => string} */
 export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 /** @param {number | string} ms */
-export const time = (ms) => new Date(Number(ms)).toISOString().replace("T", " ").slice(0, 19);
+export const time = (ms) => new Date(Number(ms)).toISOString().replace(/T(.{8}).*/, " $1 UTC");
 /** @param {number | string} bytes */
 export const size = (bytes) => {
   const power = Math.min(3, Math.max(1, Math.floor(Math.log2(Number(bytes) || 1) / 10)));

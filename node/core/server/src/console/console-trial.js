@@ -1,10 +1,9 @@
 // The review of a new version of a module: its verdict and its report, in the words of the CLI.
 
 import { may, operator } from "./console-connect.js";
-import { button, h } from "./console-dom.js";
+import { button, h, needsLink, onClick, table } from "./console-dom.js";
 import { count, plural } from "./console-text.js";
 
-/** @import { Actions } from "./console-dom.js" */
 /** @import { Activation } from "./console-status.js" */
 
 /**
@@ -20,13 +19,13 @@ import { count, plural } from "./console-text.js";
 
 /** @type {Record<string, string>} */
 const VERDICTS = {
-  TRIAL_VERDICT_PASSED: "passed",
-  TRIAL_VERDICT_REJECTED: "failed",
-  TRIAL_VERDICT_WARNED: "failed, but 0.5.0 activated the version",
-  TRIAL_VERDICT_ACCEPTED: "failed, and an operator accepted that",
-  TRIAL_VERDICT_SKIPPED: "without a trial",
-  TRIAL_VERDICT_UNCHECKED: "had nothing to try",
-  TRIAL_VERDICT_INCONCLUSIVE: "incomplete",
+  PASSED: "passed",
+  REJECTED: "failed",
+  WARNED: "failed, but 0.5.0 activated the version",
+  ACCEPTED: "failed, and an operator accepted that",
+  SKIPPED: "without a trial",
+  UNCHECKED: "had nothing to try",
+  INCONCLUSIVE: "incomplete",
 };
 
 /**
@@ -40,10 +39,11 @@ let known = {};
  * @param {Trial} trial
  */
 export function trialVerdict({ verdict = "", methods = [] }) {
-  if (verdict === "TRIAL_VERDICT_PASSED" && methods.some((method) => method.newErrors)) {
+  const name = `${verdict}`.replace("TRIAL_VERDICT_", "");
+  if (name === "PASSED" && methods.some((method) => method.newErrors)) {
     return "review passed with new errors";
   }
-  return `review ${VERDICTS[verdict] ?? "with a verdict that only a newer balsa knows"}`;
+  return `review ${VERDICTS[name] ?? "with a verdict that only a newer balsa knows"}`;
 }
 
 /**
@@ -78,29 +78,26 @@ export function trialReport(row) {
   const report = h("details", { class: "trial" },
     h("summary", { class: findings.length > 0 && "bad" },
       `Version ${row.version}: ${trialVerdict(row.trial)}`, tried.length > 0 && ` (${total})`),
-    tried.length > 0 && table(tried),
+    tried.length > 0 && tabled(tried),
     invariant(row.trial),
     findings.length + warnings.length > 0 && details(row));
   return [report, remarks(row.trial)];
 }
 
 /** @param {Tried[]} tried */
-function table(tried) {
+function tabled(tried) {
   /** @param {Tried} it */
   const fuel = ({ activeFuel, candidateFuel = "0" }) => {
     if (!activeFuel) return "–";
     const percent = Math.round((Number(candidateFuel) / Number(activeFuel) - 1) * 100);
     return `${percent < 0 ? "" : "+"}${percent} %`;
   };
-  return h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "Trial" },
-    h("table", {},
-      h("thead", {}, h("tr", {}, ["Method", "Equal", "Different", "New errors", "Trapped", "Fuel"]
-        .map((title) => h("th", { scope: "col" }, title)))),
-      h("tbody", {}, tried.map((it) => h("tr", {},
-        h("th", { scope: "row" }, methodName(it.method)),
-        [it.equal, it.different, it.newErrors, it.trapped]
-          .map((number) => h("td", {}, count(number ?? 0))),
-        h("td", {}, fuel(it)))))));
+  return table("Trial", ["Method", "Equal", "Different", "New errors", "Trapped", "Fuel"],
+    tried.map((it) => h("tr", {},
+      h("th", { scope: "row" }, methodName(it.method)),
+      [it.equal, it.different, it.newErrors, it.trapped]
+        .map((number) => h("td", {}, count(number ?? 0))),
+      h("td", {}, fuel(it)))));
 }
 
 /** @param {Trial} trial */
@@ -141,10 +138,7 @@ function described({ kind = "", method, index }) {
  * @param {Activation} row
  */
 function details(row) {
-  if (!may("backup")) {
-    return h("p", { class: "quiet" }, "Requests and backtraces need the link of ",
-      h("code", {}, "balsa console"), ", and the permission for backups.");
-  }
+  if (!may("backup")) return needsLink("see requests and backtraces", "backup");
   if (known.activation?.index !== row.index) {
     return button("Show requests and backtraces", "trial", { "data-module": row.name });
   }
@@ -157,7 +151,6 @@ function details(row) {
   ];
 }
 
-/** @type {Actions} */
-export const TRIAL_ACTIONS = {
+onClick({
   trial: async ({ module }) => { known = await operator("ModuleTrial", { name: module }); },
-};
+});

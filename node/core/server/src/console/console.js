@@ -4,23 +4,19 @@
 // Each page keeps its own state. `render` builds the open one from it, and `morph` applies the
 // differences to the document. Data from the cluster is inserted as text, never as HTML.
 
-import { BACKUP_ACTIONS } from "./console-backup.js";
-import { CALL_ACTIONS, CALL_INPUTS, calls, send } from "./console-call.js";
-import { CLUSTER_ACTIONS, cluster, link } from "./console-cluster.js";
+import { calls, send } from "./console-call.js";
+import { cluster, link } from "./console-cluster.js";
 import { enter, leave, session } from "./console-connect.js";
-import { $, act, button, dialog, h, morph } from "./console-dom.js";
-import { EDIT_ACTIONS, EDIT_INPUTS } from "./console-edit.js";
-import { EFFECT_ACTIONS, effects } from "./console-effects.js";
-import { LOG_ACTIONS, LOG_INPUTS, logs } from "./console-logs.js";
+import { $, ACTIONS, INPUTS, act, aside, button, h, morph, onClick } from "./console-dom.js";
+import { effects } from "./console-effects.js";
+import { logs } from "./console-logs.js";
 import { modules } from "./console-modules.js";
-import { PUSH_ACTIONS, PUSH_INPUTS, choose } from "./console-push.js";
+import { choose, forget } from "./console-push.js";
 import { measure } from "./console-rates.js";
-import { ROW_ACTIONS, ROW_INPUTS, rows } from "./console-rows.js";
+import { rows } from "./console-rows.js";
 import { health, latest, readModules, readStatus } from "./console-status.js";
-import { TRIAL_ACTIONS } from "./console-trial.js";
 
 /** @import { Failure } from "./console-connect.js" */
-/** @import { Actions, Inputs } from "./console-dom.js" */
 
 /** Time between two requests for the status. */
 const INTERVAL_MS = 1000;
@@ -32,9 +28,9 @@ const PAGES = {
   cluster,
   modules,
   call: calls,
-  effects: (target) => effects(target, latest.status),
+  effects,
   rows: (module) => rows(module, moduleNames()),
-  logs: (module) => logs(module, moduleNames(), latest.status.answeredBy ?? ""),
+  logs: (module) => logs(module, moduleNames()),
 };
 
 /** The page in the address, and its argument, such as a method. */
@@ -52,7 +48,7 @@ function render() {
   const isKnown = status.nodes.length > 0;
   morph($("#session"), h("div", { id: "session" }, session
     ? [h("span", {}, session.operator || "operator"), button("End session", "leave")]
-    : h("span", { class: "quiet" }, "Read only")));
+    : aside("Read only")));
   if (!isKnown && !isSilent) return;
   const [level, text] = health();
   const others = status.nodes.filter((node) => isSilent && node.name !== status.answeredBy);
@@ -79,35 +75,7 @@ async function poll() {
   if (!document.hidden) render();
 }
 
-/**
- * The actions of buttons, by `data-do`.
- * @type {Actions}
- */
-const ACTIONS = {
-  answer: ({ value }) => dialog.close(value ?? ""),
-  leave,
-  ...BACKUP_ACTIONS,
-  ...CALL_ACTIONS,
-  ...CLUSTER_ACTIONS,
-  ...EDIT_ACTIONS,
-  ...EFFECT_ACTIONS,
-  ...LOG_ACTIONS,
-  ...PUSH_ACTIONS,
-  ...ROW_ACTIONS,
-  ...TRIAL_ACTIONS,
-};
-
-/**
- * The handlers of changed inputs, by `data-on`.
- * @type {Inputs}
- */
-const INPUTS = {
-  ...CALL_INPUTS,
-  ...EDIT_INPUTS,
-  ...LOG_INPUTS,
-  ...PUSH_INPUTS,
-  ...ROW_INPUTS,
-};
+onClick({ leave: () => leave().then(forget) });
 
 /** @param {Event} event */
 const targetOf = (event) => /** @type {HTMLInputElement} */ (event.target);
@@ -116,21 +84,22 @@ document.addEventListener("draw", render);
 document.addEventListener("click", (event) => {
   const source = targetOf(event).closest("button");
   const data = /** @type {Record<string, string> | undefined} */ (source?.dataset);
-  if (data?.do) act(() => ACTIONS[data.do](data));
+  // A double click is one click. Its second half may land on another button.
+  if (data?.do && event.detail < 2) act(() => ACTIONS[data.do](data));
 });
 document.addEventListener("input", (event) => {
   const input = targetOf(event);
   INPUTS[input.dataset.on ?? ""]?.(input);
 });
 document.addEventListener("keydown", (event) => {
-  const isSend = event.key === "Enter" && (event.ctrlKey || event.metaKey);
+  const isSend = event.key === "Enter" && !event.repeat && (event.ctrlKey || event.metaKey);
   if (isSend && targetOf(event).id === "request") act(send);
 });
 // Without these, the browser would open a file that is dropped.
 document.addEventListener("dragover", (event) => event.preventDefault());
 document.addEventListener("drop", (event) => {
   event.preventDefault();
-  if (targetOf(event).closest("[data-drop]")) choose(event.dataTransfer?.files[0]);
+  if (targetOf(event).closest("[data-drop]")) act(() => choose(event.dataTransfer?.files[0]));
 });
 window.addEventListener("hashchange", () => {
   act(enter).then(() => $("h1")?.focus());

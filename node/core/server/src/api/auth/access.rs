@@ -189,6 +189,13 @@ impl Access {
         Ok(Some(operator))
     }
 
+    /// Whether a request's bearer token is a session that has not ended. `None` without a token.
+    pub(crate) fn is_session(&self, headers: &HeaderMap, policy: &Arc<Policy>) -> Option<bool> {
+        let token = bearer(headers).ok().flatten()?;
+        let operator = self.sessions.operator(token, Instant::now());
+        Some(operator.is_some_and(|it| self.check_again(&it, || Arc::clone(policy)).is_ok()))
+    }
+
     /// Refuses an operator without a right to the method.
     pub(crate) fn check_operator(
         &self,

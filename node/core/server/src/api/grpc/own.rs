@@ -5,7 +5,7 @@ use std::sync::Arc;
 use balsa_protocol::admin::admin_server::AdminServer;
 use balsa_protocol::limits::SERVICE_REQUEST_BYTES_MAX;
 use balsa_replica::service::{AdminBackend, Backend};
-use http::{Request, Response};
+use http::{HeaderName, HeaderValue, Request, Response};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
@@ -25,6 +25,10 @@ use crate::transport::{Share, Usage};
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 /// Its request and its response are secrets.
 const BEGIN_SESSION: &str = "/balsa.admin.v1.Admin/ConsoleSession";
+/// The console asks for this every second, and so learns that its session has ended.
+const STATUS: &str = "/balsa.admin.v1.Admin/Status";
+/// In the response to [`STATUS`]: `none` if the bearer token is no session of this node.
+const BALSA_SESSION: HeaderName = HeaderName::from_static("balsa-session");
 
 pub(super) struct OwnServices {
     /// Those that change nothing.
@@ -63,6 +67,8 @@ impl OwnServices {
         let service = services.get(path).or_else(|| table.reflection.get(path));
         let service = service.ok_or_else(|| core.unknown(&table, path))?;
         let place = (path != HEALTH_CHECK).then(|| usage.take(Share::Services, 1)).transpose()?;
+        let lacks_session = path == STATUS
+            && core.access.is_session(request.headers(), &backend.policy()) == Some(false);
         let stopping = core.stopping.clone();
         let may_go_on =
             operator.and_then(|it| called_by(it, &mut request, (&core.access, usage), backend));
@@ -73,6 +79,11 @@ impl OwnServices {
             head.headers.remove(message::ENCODING);
         }
         let request = Request::from_parts(head, RequestBody::new(body, usage, stopping));
-        answer(service, request, usage, place, may_go_on).await
+
+        let mut response = answer(service, request, usage, place, may_go_on).await?;
+        if lacks_session {
+            response.headers_mut().insert(BALSA_SESSION, HeaderValue::from_static("none"));
+        }
+        Ok(response)
     }
 }

@@ -80,9 +80,14 @@ async fn an_ended_session_is_useless_also_for_its_open_streams() {
     let mut operator = OperatorClient::new(server.channel().await);
     let rows = || with_session(RowsRequest { module: "test".into(), ..<_>::default() }, &session);
     operator.rows(rows()).await.unwrap();
+    let mut admin = AdminClient::new(server.channel().await);
+    let status = admin.status(with_session(StatusRequest {}, &session)).await.unwrap();
+    assert!(!status.metadata().contains_key("balsa-session"));
 
     let end = EndConsoleSessionRequest { session: session.clone() };
-    AdminClient::new(server.channel().await).end_console_session(end).await.unwrap();
+    admin.end_console_session(end).await.unwrap();
+    let status = admin.status(with_session(StatusRequest {}, &session)).await.unwrap();
+    assert_eq!(status.metadata().get("balsa-session").unwrap(), "none");
     let refused = operator.rows(rows()).await.unwrap_err();
     assert_eq!(reason_of(&refused).unwrap().0, "UNKNOWN_METHOD");
     let lapsed = Access::default().check_again(&in_stream, Default::default).unwrap_err();
