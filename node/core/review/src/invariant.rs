@@ -18,7 +18,7 @@ pub type Describe = fn(&Outcome, Option<&str>) -> Option<String>;
 
 /// What an invariant says about a state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum InvariantCheck {
     /// It has run, and found nothing.
     Holds,
     /// With its message.
@@ -29,7 +29,7 @@ pub enum Verdict {
     Exhausted(String),
 }
 
-impl Verdict {
+impl InvariantCheck {
     /// Whether it has run, and failed.
     pub fn is_broken(&self) -> bool {
         matches!(self, Self::Broken(_))
@@ -47,7 +47,7 @@ impl Verdict {
     }
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for InvariantCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Holds => f.write_str("holds"),
@@ -60,20 +60,20 @@ impl fmt::Display for Verdict {
 }
 
 /// Runs the check of `rule` on the rows of the module with its name.
-pub fn judge(rule: &Module, view: &View, describe: Describe) -> Result<Verdict, HostFault> {
+pub fn judge(rule: &Module, view: &View, describe: Describe) -> Result<InvariantCheck, HostFault> {
     let name = rule.name();
     let Some(active) = view.registry().get(name) else {
-        return Ok(Verdict::Unchecked(format!("{name} is not active")));
+        return Ok(InvariantCheck::Unchecked(format!("{name} is not active")));
     };
     let version = active.module.version();
     if let Some(why) = unreadable(rule, &active.module)? {
-        return Ok(Verdict::Unchecked(format!("the rows are those of {version}: {why}")));
+        return Ok(InvariantCheck::Unchecked(format!("the rows are those of {version}: {why}")));
     }
 
     let visitor = ActiveModule { module: rule.clone(), ..active.clone() };
     let may_convert = rule.has_migrate() && rule.version() != version;
     Ok(match run(&visitor, view, None, describe)? {
-        Verdict::Broken(why) if may_convert => Verdict::Broken(format!(
+        InvariantCheck::Broken(why) if may_convert => InvariantCheck::Broken(format!(
             "{why} (a false alarm if `migrate` converts these rows of {version})"
         )),
         verdict => verdict,
@@ -86,14 +86,14 @@ pub(crate) fn run(
     view: &View,
     bounds: Option<CheckBounds>,
     describe: Describe,
-) -> Result<Verdict, HostFault> {
+) -> Result<InvariantCheck, HostFault> {
     let name = rule.module.name();
     if let Some(why) = unfit_callee(&rule.module, view)? {
-        return Ok(Verdict::Unchecked(why));
+        return Ok(InvariantCheck::Unchecked(why));
     }
     // The SDK's check would leave out the invariant, and succeed.
     if is_building(view, name)? {
-        return Ok(Verdict::Unchecked("an index is being built".into()));
+        return Ok(InvariantCheck::Unchecked("an index is being built".into()));
     }
 
     let ran = match bounds {
@@ -101,15 +101,15 @@ pub(crate) fn run(
         Some(bounds) => view.check_bounded(name, rule, bounds)?,
     };
     let Some(ran) = ran else {
-        return Ok(Verdict::Unchecked("a migration or an index is unfinished".into()));
+        return Ok(InvariantCheck::Unchecked("a migration or an index is unfinished".into()));
     };
     let Some(why) = describe(&ran.outcome, ran.trap_detail.as_deref()) else {
-        return Ok(Verdict::Holds);
+        return Ok(InvariantCheck::Holds);
     };
     Ok(match ran.outcome {
-        Outcome::Refused(_) => Verdict::Unchecked(why),
-        Outcome::Trap(class) if class.is_limit() => Verdict::Exhausted(why),
-        _ => Verdict::Broken(why),
+        Outcome::Refused(_) => InvariantCheck::Unchecked(why),
+        Outcome::Trap(class) if class.is_limit() => InvariantCheck::Exhausted(why),
+        _ => InvariantCheck::Broken(why),
     })
 }
 

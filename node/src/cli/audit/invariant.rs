@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use balsa_archive::{Archive, History, Point};
-use balsa_history::{Culprit, Search, Span, Survey, Verdict};
+use balsa_history::{Culprit, InvariantCheck, Search, Span, Survey};
 use serde_json::{Value, json};
 
 use super::{Args, discarded, explain};
@@ -54,7 +54,7 @@ pub(super) fn run(
         let mut reading = Reading::on(terminal);
         let survey = search.survey(from, unseen, args.every, &mut reading)?;
         is_broken |= survey.first_breach().is_some();
-        end_holds = survey.spans.last().is_some_and(|it| it.verdict == Verdict::Holds);
+        end_holds = survey.spans.last().is_some_and(|it| it.verdict == InvariantCheck::Holds);
         let findings = Findings::of(survey, &search, args, marks.as_ref(), &mut reading)?;
         drop(reading);
         if terminal.is_json() {
@@ -77,8 +77,8 @@ pub(super) fn run(
 #[derive(Clone)]
 struct Cause {
     index: u64,
-    before: Verdict,
-    after: Verdict,
+    before: InvariantCheck,
+    after: InvariantCheck,
     /// In the format of the output.
     entry: Option<String>,
 }
@@ -184,7 +184,7 @@ fn print_cause(title: &str, cause: Option<&Cause>, terminal: &mut Terminal) -> R
         return Ok(());
     };
     terminal.line(title)?;
-    if *before != Verdict::Holds {
+    if *before != InvariantCheck::Holds {
         terminal.warn("the breach shows first here, but an earlier entry may have caused it")?;
     }
     terminal.line(format!("before entry {index}: {before}\nafter entry {index}: {after}"))?;
@@ -194,7 +194,7 @@ fn print_cause(title: &str, cause: Option<&Cause>, terminal: &mut Terminal) -> R
 
 fn add_cause(json: &mut Value, cause: Option<&Cause>) {
     let Some(Cause { index, before, after, entry }) = cause else { return };
-    let name = if *before == Verdict::Holds { "broken_by" } else { "first_seen" };
+    let name = if *before == InvariantCheck::Holds { "broken_by" } else { "first_seen" };
     json[name] = json!({
         "index": index.to_string(),
         "before": before.to_json(),

@@ -12,7 +12,7 @@ use balsa_archive::{Point, Replay, Scratch};
 use balsa_engine::inspect::predecessors;
 use balsa_engine::state_machine::{StateMachine, View};
 use balsa_engine::wasm::{Engine, Module};
-use balsa_history::{Differences, StateCopy, Verdict, changed_rows, judge};
+use balsa_history::{Differences, InvariantCheck, StateCopy, changed_rows, judge};
 use balsa_host::Code;
 use balsa_protocol::ids::ModuleHash;
 use balsa_review::{Bounds, Candidate, Evidence, Review};
@@ -133,7 +133,7 @@ fn on_archive(
     let found = Differences::find(name, args.limit, (replay, real), &mut copy, &mut reading)?;
     drop(reading);
     report.differences = Some(found);
-    if !matches!(report.check, None | Some(Verdict::Exhausted(_))) {
+    if !matches!(report.check, None | Some(InvariantCheck::Exhausted(_))) {
         report.last_check = Some(judge(&code.module, &copy.machine().reader().view())?);
     }
     Ok(report)

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use balsa_engine::wasm::Engine;
 use balsa_host::Host;
-use balsa_host::script::{LineError, Replied, Session, Verdict, lines};
+use balsa_host::script::{LineError, LineResult, Replied, Session, lines};
 use serde_json::Value;
 
 use super::script_files::Files;
@@ -82,9 +82,9 @@ pub(super) fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Error> {
             is_empty = false;
             let why;
             (exit, why) = match verdict {
-                Verdict::Passed => continue,
-                Verdict::Failed(why) if exit != Exit::Usage => (Exit::No, why),
-                Verdict::Failed(why) | Verdict::Invalid(why) => (Exit::Usage, why),
+                LineResult::Passed => continue,
+                LineResult::Failed(why) if exit != Exit::Usage => (Exit::No, why),
+                LineResult::Failed(why) | LineResult::Invalid(why) => (Exit::Usage, why),
             };
             // A program at the other end of a pipe decides for itself.
             if script.is_some() {

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use balsa_archive::store::Place;
 use balsa_engine::wasm::Engine;
-use balsa_host::script::{Replied, Session, Verdict};
+use balsa_host::script::{LineResult, Replied, Session};
 use balsa_project::Language;
 use balsa_protocol::limits::REQUEST_BYTES_MAX;
 use balsa_protocol::text;
@@ -131,16 +131,16 @@ fn run_on_backup(call: &Value, args: &Args, terminal: &mut Terminal) -> Result<V
 /// Runs a step that must pass before the call.
 fn prepare(session: &mut Session<'_, Files<'_>>, step: &Value) -> Result<(), Error> {
     match session.line(&step.to_string()).verdict {
-        Verdict::Passed => Ok(()),
-        Verdict::Failed(why) => Err(failure(why, Exit::No)),
-        Verdict::Invalid(why) => Err(failure(why, Exit::Usage)),
+        LineResult::Passed => Ok(()),
+        LineResult::Failed(why) => Err(failure(why, Exit::No)),
+        LineResult::Invalid(why) => Err(failure(why, Exit::Usage)),
     }
 }
 
 /// A call that traps or runs out of fuel is no error here: it has a profile too.
 fn reply_to(session: &mut Session<'_, Files<'_>>, call: &Value) -> Result<Value, Error> {
     match session.line(&call.to_string()) {
-        Replied { verdict: Verdict::Invalid(why), .. } => Err(failure(why, Exit::Usage)),
+        Replied { verdict: LineResult::Invalid(why), .. } => Err(failure(why, Exit::Usage)),
         Replied { json, .. } => serde_json::from_str(&json)
             .map_err(|why| failure(format!("the response cannot be shown: {why}"), Exit::No)),
     }

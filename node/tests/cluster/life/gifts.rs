@@ -9,7 +9,7 @@ use uuid::Builder;
 
 use super::club::Member;
 use super::model::{Club, GIFT_KEY_LIFETIME_MS, HOUR_MS};
-use super::world::{Verdict, call_of};
+use super::world::{StepResult, call_of};
 
 /// The default of `limits.idempotency_window_ms`. An outage can prolong it.
 const WINDOW_MS: u64 = 120_000;
@@ -33,7 +33,7 @@ struct Gift {
 }
 
 impl Donors {
-    pub(super) fn donate(&mut self, host: &mut Host, club: &mut Club) -> Verdict {
+    pub(super) fn donate(&mut self, host: &mut Host, club: &mut Club) -> StepResult {
         for kind in 0..4 {
             let gift = Gift::new(self.gifts.len() as u64 + 1, kind, host.now_ms());
             if gift.runs(host, club)? {
@@ -43,7 +43,7 @@ impl Donors {
         Ok(())
     }
 
-    pub(super) fn retry(&mut self, host: &mut Host, club: &mut Club) -> Verdict {
+    pub(super) fn retry(&mut self, host: &mut Host, club: &mut Club) -> StepResult {
         for gift in &self.gifts {
             let event = match club.gifts.get(&gift.id).copied() {
                 Some(ran_ms) => gift.retry_known(host, ran_ms)?,
@@ -62,7 +62,7 @@ impl Donors {
         host: &Host,
         charge: &Effect,
         is_withheld: bool,
-    ) -> Verdict {
+    ) -> StepResult {
         let age_ms = host.now_ms() - charge.time_ms;
         if !is_withheld {
             self.events.extend((age_ms > 3 * HOUR_MS).then_some("gift sent again after hours"));
@@ -102,7 +102,7 @@ impl Gift {
     }
 
     /// Sends a command that is new to the club. Returns false if it has to wait for a migration.
-    fn runs(&self, host: &mut Host, club: &mut Club) -> Verdict<bool> {
+    fn runs(&self, host: &mut Host, club: &mut Club) -> StepResult<bool> {
         let Called { outcome, replayed, .. } = self.send(host);
         match outcome {
             Outcome::Ok(_) if !replayed => club.donate(self.id, host.now_ms()),
@@ -113,7 +113,7 @@ impl Gift {
     }
 
     /// Retries a command that the club has. Returns the event.
-    fn retry_known(&self, host: &mut Host, ran_ms: u64) -> Verdict<Option<&'static str>> {
+    fn retry_known(&self, host: &mut Host, ran_ms: u64) -> StepResult<Option<&'static str>> {
         let (refusal, events) = match self.has_time {
             true => {
                 (Refusal::KeyForgotten, ["UUIDv7 refused after hours", "UUIDv7 refused after days"])
@@ -136,7 +136,7 @@ impl Gift {
     }
 
     /// Retries a command with a UUIDv7 that a restore has lost. Returns the event.
-    fn retry_lost(&self, host: &mut Host) -> Verdict<Option<&'static str>> {
+    fn retry_lost(&self, host: &mut Host) -> StepResult<Option<&'static str>> {
         let is_late = host.now_ms() > self.first_ms + WINDOW_MS;
         match self.send(host).outcome {
             Outcome::Refused(Refusal::KeyLost) => Ok(Some("lost UUIDv7 refused")),

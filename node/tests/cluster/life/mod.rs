@@ -31,7 +31,7 @@ use balsa_host::{Activation, Code, Host, Mark};
 use self::club::{FOUNDERS, Member, Members};
 use self::model::Club;
 use self::steps::{IDS, MAILS, Step};
-use self::world::{Verdict, World};
+use self::world::{StepResult, World};
 
 /// Each must take effect near each other one.
 const FEATURES: [&str; 13] = [
@@ -113,7 +113,7 @@ impl Stage {
     }
 
     /// Returns the events. After a failure, `steps` ends with the one that has failed.
-    fn play(&mut self, steps: &mut Vec<Step>) -> Verdict<Vec<&'static str>> {
+    fn play(&mut self, steps: &mut Vec<Step>) -> StepResult<Vec<&'static str>> {
         self.host.reset(&self.start.0).unwrap();
         let mut world = World::new(&self.versions, self.start.1.clone());
         for at in 0..steps.len() {
@@ -136,7 +136,7 @@ impl Stage {
 }
 
 /// Returns the events of each seed.
-fn search(language: &str, seeds: Range<u64>) -> Verdict<Vec<Vec<&'static str>>> {
+fn search(language: &str, seeds: Range<u64>) -> StepResult<Vec<Vec<&'static str>>> {
     let run = || {
         let mut stage = Stage::new(language);
         let play = |seed| {

@@ -29,7 +29,7 @@ const AMPLE_QUOTA_BYTES: u64 = 1 << 30;
 const TIGHT_ROOM_BYTES: u64 = 2_000;
 
 /// The text of a failure begins with its kind, and a colon.
-pub(super) type Verdict<T = ()> = Result<T, String>;
+pub(super) type StepResult<T = ()> = Result<T, String>;
 
 macro_rules! ensure {
     ($holds:expr, $($text:tt)+) => {
@@ -98,7 +98,7 @@ impl<'a> World<'a> {
         self.events.into_iter().chain(self.donors.events).collect()
     }
 
-    pub(super) fn take(&mut self, host: &mut Host, step: &Step) -> Verdict {
+    pub(super) fn take(&mut self, host: &mut Host, step: &Step) -> StepResult {
         let (acted, written) = host.with_written(|host| self.act(host, step));
         host.take_runs();
         acted?;
@@ -113,7 +113,7 @@ impl<'a> World<'a> {
         self.compare_live_query(host, &written)
     }
 
-    fn act(&mut self, host: &mut Host, step: &Step) -> Verdict {
+    fn act(&mut self, host: &mut Host, step: &Step) -> StepResult {
         match step {
             Step::Put(member) => self.put(host, member)?,
             Step::Leave(id) => self.leave(host, *id)?,
@@ -156,7 +156,7 @@ impl<'a> World<'a> {
     }
 
     /// Whether a result is the wait for a migration, or for an index that it may need.
-    fn waits<T>(&mut self, result: &Verdict<T>, needs_index: bool) -> Verdict<bool> {
+    fn waits<T>(&mut self, result: &StepResult<T>, needs_index: bool) -> StepResult<bool> {
         if !result.as_ref().is_err_and(|why| why.contains(WAITS)) {
             self.club.serve();
             ensure!(!self.club.is_migrating(), "served in the middle of a migration:");
@@ -168,7 +168,12 @@ impl<'a> World<'a> {
     }
 
     /// Judges the result of storing a member. Returns whether it was stored.
-    fn stored(&mut self, member: &Member, result: &Verdict, event: &'static str) -> Verdict<bool> {
+    fn stored(
+        &mut self,
+        member: &Member,
+        result: &StepResult,
+        event: &'static str,
+    ) -> StepResult<bool> {
         let key = |it: &Member| self.club.key(&it.mail);
         let adds_key = self.club.members.get(&member.id).map(key) != Some(key(member));
         if self.waits(result, adds_key)? {
@@ -186,7 +191,7 @@ impl<'a> World<'a> {
         Ok(true)
     }
 
-    fn put(&mut self, host: &mut Host, member: &Member) -> Verdict {
+    fn put(&mut self, host: &mut Host, member: &Member) -> StepResult {
         let request =
             Members { members: vec![member.clone()], trial_ms: TRIAL_MS, ..<_>::default() };
         let result = call(host, "Put", &request);
@@ -202,7 +207,7 @@ impl<'a> World<'a> {
         Ok(())
     }
 
-    fn judge_new_id(&mut self, id: u64) -> Verdict {
+    fn judge_new_id(&mut self, id: u64) -> StepResult {
         ensure!(self.given_ids.insert(id), "an id is given twice: {id}");
         let last_id = self.club.last_id.replace(id).unwrap_or(0);
         ensure!(id > last_id, "an id is not above the counter: {id} after {last_id}");
@@ -213,7 +218,7 @@ impl<'a> World<'a> {
         Ok(())
     }
 
-    fn leave(&mut self, host: &mut Host, id: u64) -> Verdict {
+    fn leave(&mut self, host: &mut Host, id: u64) -> StepResult {
         let id = if id == 0 { self.given_ids.last().copied().unwrap_or(0) } else { id };
         let result = call(host, "Leave", &Member { id, ..Member::default() });
         if !self.waits(&result, false)? {
@@ -224,7 +229,7 @@ impl<'a> World<'a> {
         Ok(())
     }
 
-    fn push(&mut self, host: &mut Host, version: usize, late: Option<&Member>) -> Verdict {
+    fn push(&mut self, host: &mut Host, version: usize, late: Option<&Member>) -> StepResult {
         if version == self.club.version || !self.passes_rehearsal(host, version)? {
             return Ok(());
         }
@@ -234,7 +239,7 @@ impl<'a> World<'a> {
     }
 
     /// The real migration would stop halfway, and the club would refuse all calls from then on.
-    fn push_beyond_quota(&mut self, host: &Host) -> Verdict {
+    fn push_beyond_quota(&mut self, host: &Host) -> StepResult {
         if self.club.unit != Unit::Euros {
             return Ok(());
         }
@@ -252,7 +257,7 @@ impl<'a> World<'a> {
     }
 
     /// The comparisons after the step show that the club serves on.
-    fn push_renamed(&mut self, host: &mut Host) -> Verdict {
+    fn push_renamed(&mut self, host: &mut Host) -> StepResult {
         let result = host.activate(&self.versions[4], &Activation::default());
         ensure!(
             result.as_ref().is_err_and(|why| why.to_string().contains("[takeover:club]")),
@@ -262,7 +267,7 @@ impl<'a> World<'a> {
         Ok(())
     }
 
-    fn set_quota(&mut self, host: &mut Host) -> Verdict {
+    fn set_quota(&mut self, host: &mut Host) -> StepResult {
         let how = Activation { limits: quota(AMPLE_QUOTA_BYTES), ..Activation::default() };
         let result = host.activate(&self.versions[self.club.version - 1], &how);
         result.map_err(|why| format!("refused: {why}"))?;
@@ -271,7 +276,7 @@ impl<'a> World<'a> {
         Ok(())
     }
 
-    fn roll_back(&mut self, host: &mut Host) -> Verdict {
+    fn roll_back(&mut self, host: &mut Host) -> StepResult {
         let previous = self.club.previous;
         match previous {
             Some(version) if self.passes_rehearsal(host, version)? => self.activated(
@@ -283,7 +288,7 @@ impl<'a> World<'a> {
         }
     }
 
-    fn passes_rehearsal(&mut self, host: &Host, version: usize) -> Verdict<bool> {
+    fn passes_rehearsal(&mut self, host: &Host, version: usize) -> StepResult<bool> {
         let module = &self.versions[version - 1].module;
         let failure =
             host.rehearse(module, &entries::activation(&host.view(), module, None)).rejection();
@@ -303,7 +308,7 @@ impl<'a> World<'a> {
         version: usize,
         result: Result<(), balsa_host::Error>,
         event: &'static str,
-    ) -> Verdict {
+    ) -> StepResult {
         let misreads = version < 3 && self.club.has_converted();
         if let Err(why) = result {
             // The activation itself tries the first steps.
@@ -339,7 +344,7 @@ impl<'a> World<'a> {
         self.events.extend((club.is_repairing && !club.is_stuck()).then_some("repair"));
     }
 
-    fn pass(&mut self, host: &mut Host, ms: u64) -> Verdict {
+    fn pass(&mut self, host: &mut Host, ms: u64) -> StepResult {
         self.note_work();
         let owed = self.club.owed.len();
         self.club.pass(host.now_ms(), host.now_ms() + ms);
@@ -352,7 +357,7 @@ impl<'a> World<'a> {
         Ok(())
     }
 
-    fn edit(&mut self, host: &mut Host, member: Member) -> Verdict {
+    fn edit(&mut self, host: &mut Host, member: Member) -> StepResult {
         if let Some(unlucky) = self.club.unlucky().filter(|_| self.club.is_stuck()).cloned() {
             return self.correct(host, Member { cents: member.cents, ..unlucky });
         }
@@ -365,7 +370,7 @@ impl<'a> World<'a> {
     }
 
     /// Corrects the row at which the migration stops, in euros.
-    fn correct(&mut self, host: &mut Host, member: Member) -> Verdict {
+    fn correct(&mut self, host: &mut Host, member: Member) -> StepResult {
         self.pass(host, SETTLING_MS)?;
         let other = tables::edit(host, 1, "m001", 7);
         ensure!(self.waits(&other, false)?, "another row can be edited:");
@@ -379,7 +384,7 @@ impl<'a> World<'a> {
         self.pass(host, SETTLING_MS)
     }
 
-    fn import(&mut self, host: &mut Host) -> Verdict {
+    fn import(&mut self, host: &mut Host) -> StepResult {
         let Some((dir, member, unit)) = &self.export else { return Ok(()) };
         let fits = match unit {
             Unit::Euros | Unit::Planned => self.club.version < 3,
@@ -396,7 +401,7 @@ impl<'a> World<'a> {
     }
 
     /// An import raises a counter, and never lowers it.
-    fn import_counter(&mut self, host: &mut Host, distance: i64) -> Verdict {
+    fn import_counter(&mut self, host: &mut Host, distance: i64) -> StepResult {
         let Some(last_id) = self.club.last_id else { return Ok(()) };
         let value = last_id.saturating_add_signed(distance);
         let result = tables::import_csv(host, "last-id", &format!("nextval\n{value}\n"), &[]);
@@ -410,7 +415,7 @@ impl<'a> World<'a> {
         Ok(())
     }
 
-    fn import_next_id(&mut self, host: &mut Host) -> Verdict {
+    fn import_next_id(&mut self, host: &mut Host) -> StepResult {
         let id = self.club.last_id.unwrap_or(ID_BEFORE_THE_FIRST) + 1;
         let member = Member { id, mail: format!("imported{id}"), cents: 0 };
         let file = format!("key,mail,fee\n{id},{},0\n", member.mail);
@@ -432,7 +437,7 @@ impl<'a> World<'a> {
         });
     }
 
-    fn restore(&mut self, host: &mut Host, ms: u64, backs_up: bool) -> Verdict {
+    fn restore(&mut self, host: &mut Host, ms: u64, backs_up: bool) -> StepResult {
         let Some(backup) = &mut self.backup else { return Ok(()) };
         host.restore_mark(&backup.mark, ms).unwrap();
 
@@ -460,7 +465,7 @@ impl<'a> World<'a> {
     }
 
     /// Sends as a leader does, and decides about held effects as the manual tells an operator to.
-    fn send(&mut self, host: &mut Host, loses: bool) -> Verdict {
+    fn send(&mut self, host: &mut Host, loses: bool) -> StepResult {
         host.resume_effects().unwrap();
         self.attempt_all(host, loses)?;
         // The receipts that handlers have asked for.
@@ -480,7 +485,7 @@ impl<'a> World<'a> {
         Ok(())
     }
 
-    fn attempt_all(&mut self, host: &mut Host, loses: bool) -> Verdict {
+    fn attempt_all(&mut self, host: &mut Host, loses: bool) -> StepResult {
         let text = |body: &Bytes| String::from_utf8(body.to_vec()).unwrap();
         for effect in host.effects().unwrap() {
             let is_withheld = withhold(host, &effect);
@@ -522,7 +527,7 @@ impl<'a> World<'a> {
         self.events.extend((self.events.last() != Some(&event)).then_some(event));
     }
 
-    fn follow(&mut self, host: &mut Host) -> Verdict {
+    fn follow(&mut self, host: &mut Host) -> StepResult {
         let result = self.follower.catch_up(host);
         if self.waits(&result, false)? {
             return Ok(());
@@ -539,7 +544,7 @@ impl<'a> World<'a> {
         same("the feed", self.follower.members.values(), self.club.members.values())
     }
 
-    fn compare_rows(&mut self, host: &mut Host) -> Verdict {
+    fn compare_rows(&mut self, host: &mut Host) -> StepResult {
         for (method, what) in [("List", "the list"), ("Find", "the index")] {
             let found = call(host, method, &Member::default());
             if !self.waits(&found, method == "Find")? {
@@ -550,7 +555,7 @@ impl<'a> World<'a> {
     }
 
     /// During a repair, a member can be under either spelling, but under exactly one.
-    fn compare_lookups(&mut self, host: &mut Host) -> Verdict {
+    fn compare_lookups(&mut self, host: &mut Host) -> StepResult {
         for spellings in MAILS.chunks(if self.club.is_repairing { 2 } else { 1 }) {
             let mut found = Vec::new();
             for mail in spellings {
@@ -567,7 +572,7 @@ impl<'a> World<'a> {
     }
 
     /// A quota counts all rows, whatever has written them.
-    fn compare_usage(&self, host: &Host) -> Verdict {
+    fn compare_usage(&self, host: &Host) -> StepResult {
         let counted = host.view().usage("club").unwrap().map(|usage| usage.bytes);
         let stored = self.club.has_quota.then(|| stored_bytes(host));
         ensure!(counted == stored, "the quota miscounts: {counted:?} bytes instead of {stored:?}");
@@ -575,7 +580,7 @@ impl<'a> World<'a> {
     }
 
     /// A node runs a live query again only after an activation, or a write to what it has read.
-    fn compare_live_query(&mut self, host: &Host, written: &BTreeSet<Vec<u8>>) -> Verdict {
+    fn compare_live_query(&mut self, host: &Host, written: &BTreeSet<Vec<u8>>) -> StepResult {
         let request = Member { mail: MAILS[0].into(), ..Member::default() }.encode_to_vec().into();
         let deadline = Instant::now() + Duration::from_secs(600);
         let (ran, read) =
@@ -596,7 +601,7 @@ impl<'a> World<'a> {
 }
 
 impl Follower {
-    fn catch_up(&mut self, host: &mut Host) -> Verdict {
+    fn catch_up(&mut self, host: &mut Host) -> StepResult {
         let request = Members { cursor: self.cursor.clone(), ..Members::default() };
         let mut called = host.call(&call_of("Follow", &request)).unwrap();
         loop {
@@ -636,12 +641,16 @@ pub(super) fn call_of(method: &str, request: &impl Message) -> Call {
     Call { method: path(method), request: request.encode_to_vec().into(), ..Call::default() }
 }
 
-pub(super) fn call(host: &mut Host, method: &str, request: &impl Message) -> Verdict<Vec<Member>> {
+pub(super) fn call(
+    host: &mut Host,
+    method: &str,
+    request: &impl Message,
+) -> StepResult<Vec<Member>> {
     let response = response(&host.call(&call_of(method, request)).unwrap())?;
     Ok(Members::decode(response).unwrap().members)
 }
 
-fn response(called: &balsa_host::Called) -> Verdict<Bytes> {
+fn response(called: &balsa_host::Called) -> StepResult<Bytes> {
     match &called.outcome {
         Outcome::Ok(response) => Ok(response.clone()),
         Outcome::Refused(Refusal::Backfilling) => Err(WAITS.into()),
@@ -654,7 +663,7 @@ fn same<'a>(
     what: &str,
     found: impl IntoIterator<Item = &'a Member>,
     expected: impl Iterator<Item = &'a Member>,
-) -> Verdict {
+) -> StepResult {
     let (mut found, expected) = (Vec::from_iter(found), Vec::from_iter(expected));
     found.sort();
     let at = found.iter().zip(&expected).take_while(|(one, other)| one == other).count();

@@ -15,7 +15,7 @@ use balsa_protocol::raft::{Entry, entry::Payload};
 use prost::Message;
 
 use super::Step;
-use super::rule::{Verdict, judge};
+use super::rule::{InvariantCheck, judge};
 
 /// The fewest parts into which the first replay divides a long history.
 const PARTS_MIN: u64 = 32;
@@ -40,9 +40,9 @@ pub struct Span {
     pub first: u64,
     pub last: u64,
     /// Of the first state.
-    pub verdict: Verdict,
+    pub verdict: InvariantCheck,
     /// Of the last state. A broken one can have another message.
-    pub last_verdict: Verdict,
+    pub last_verdict: InvariantCheck,
     /// The index of the state that was checked before, if the log leads from there to the first.
     previous: Option<u64>,
 }
@@ -55,14 +55,14 @@ pub struct Survey {
 
 pub struct Culprit {
     pub step: Step,
-    pub before: Verdict,
-    pub after: Verdict,
+    pub before: InvariantCheck,
+    pub after: InvariantCheck,
     /// The step's views read from it.
     _scratch: Scratch,
 }
 
 impl Span {
-    fn new(first: u64, last: u64, verdict: Verdict) -> Self {
+    fn new(first: u64, last: u64, verdict: InvariantCheck) -> Self {
         Self { first, last, last_verdict: verdict.clone(), verdict, previous: None }
     }
 }
@@ -74,17 +74,17 @@ impl Survey {
 
     /// The first broken states after which the rule is never seen to hold.
     pub fn lasting_breach(&self) -> Option<&Span> {
-        let since = self.spans.rsplit(|it| it.verdict == Verdict::Holds).next()?;
+        let since = self.spans.rsplit(|it| it.verdict == InvariantCheck::Holds).next()?;
         since.iter().find(|it| it.verdict.is_broken())
     }
 
     /// The first checked index after `span` at which the rule holds.
     pub fn healed_by(&self, span: &Span) -> Option<u64> {
-        let holds = |it: &&Span| it.first > span.last && it.verdict == Verdict::Holds;
+        let holds = |it: &&Span| it.first > span.last && it.verdict == InvariantCheck::Holds;
         self.spans.iter().find(holds).map(|it| it.first)
     }
 
-    fn add(&mut self, previous: Option<u64>, index: u64, verdict: Verdict) {
+    fn add(&mut self, previous: Option<u64>, index: u64, verdict: InvariantCheck) {
         let goes_on = |span: &&mut Span| {
             span.verdict == verdict || span.verdict.is_broken() && verdict.is_broken()
         };
@@ -96,7 +96,7 @@ impl Survey {
 
     fn leave_out(&mut self, first: u64, last: u64, why: &str) {
         if first <= last {
-            self.spans.push(Span::new(first, last, Verdict::Unchecked(why.into())));
+            self.spans.push(Span::new(first, last, InvariantCheck::Unchecked(why.into())));
         }
     }
 }
@@ -131,7 +131,7 @@ impl<'a> Search<'a> {
         let verdict = loop {
             let verdict = self.judge(&machine.reader().view())?;
             survey.add(previous, index, verdict.clone());
-            if matches!(verdict, Verdict::Exhausted(_)) || index == self.last_kept {
+            if matches!(verdict, InvariantCheck::Exhausted(_)) || index == self.last_kept {
                 break verdict;
             }
             let next = Point::Index(index.saturating_add(every).min(self.last_kept));
@@ -148,7 +148,7 @@ impl<'a> Search<'a> {
         replay.settle(machine, observer)?;
         drop(scratch);
         match verdict {
-            Verdict::Exhausted(_) => {
+            InvariantCheck::Exhausted(_) => {
                 survey.leave_out(index + 1, self.last_index(), "the search has stopped");
             }
             _ if index == self.last_kept => {
@@ -212,7 +212,7 @@ impl<'a> Search<'a> {
         Ok(Some(Culprit { step, before, after, _scratch: scratch }))
     }
 
-    fn judge(&self, view: &View) -> Result<Verdict, Error> {
+    fn judge(&self, view: &View) -> Result<InvariantCheck, Error> {
         let begun = Instant::now();
         let verdict = judge(self.rule, view)?;
         self.check_time.set(self.check_time.get() + begun.elapsed());

@@ -22,7 +22,7 @@ mod step;
 pub use self::culprit::{Culprit, Search, Span, Survey};
 pub use self::differences::{Counts, Differences};
 pub use self::reach::row_changes;
-pub use self::rule::{Verdict, judge};
+pub use self::rule::{InvariantCheck, judge};
 use self::state_copy::failure;
 pub use self::state_copy::{ChangedRows, StateCopy, changed_rows, refused};
 pub use self::step::Step;

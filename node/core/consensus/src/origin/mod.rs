@@ -37,7 +37,7 @@ use balsa_protocol::ids::{ClusterId, NodeId};
 use parking_lot::Mutex;
 
 use self::discard::KEPT;
-use self::record::{Judgement, Order, Record, Verdict};
+use self::record::{Disqualification, Judgement, Order, Record};
 use crate::config::Config;
 use crate::heal;
 use crate::meta::{self, Error};
@@ -59,7 +59,7 @@ struct Inner {
     found: Found,
     /// The stored record is blank.
     lacks_evidence: AtomicBool,
-    verdict: Mutex<Option<Verdict>>,
+    verdict: Mutex<Option<Disqualification>>,
     /// Held while the files are written.
     writing: Mutex<()>,
 }
@@ -85,7 +85,12 @@ impl Origin {
         Self::new(dir, Evidence::NONE, Found::default(), None)
     }
 
-    fn new(dir: &Path, evidence: Evidence, found: Found, verdict: Option<Verdict>) -> Self {
+    fn new(
+        dir: &Path,
+        evidence: Evidence,
+        found: Found,
+        verdict: Option<Disqualification>,
+    ) -> Self {
         Self(Arc::new(Inner {
             dir: dir.into(),
             evidence: Mutex::new(evidence),
@@ -233,7 +238,7 @@ impl Origin {
         match Record::load(dir).sign_of_copy(dir, &self.evidence()).filter(|_| verdict.is_none()) {
             Some(sign) if found.depends_on_claim => {
                 Mark::CopyNoticed.note();
-                news = Some(verdict.insert(Verdict::of_copy(&sign)).why.clone());
+                news = Some(verdict.insert(Disqualification::of_copy(&sign)).why.clone());
                 // Even if it cannot be stored, the node must not clear the mark when it stops.
                 self.0.verdict.lock().clone_from(&verdict);
             }
@@ -252,7 +257,7 @@ impl Origin {
     /// for the present process even if it cannot be stored.
     pub(crate) fn note_outdated(&self, why: String) -> Result<(), Error> {
         Mark::CopyNoticed.note();
-        *self.0.verdict.lock() = Some(Verdict { why, ..Verdict::default() });
+        *self.0.verdict.lock() = Some(Disqualification { why, ..Disqualification::default() });
         self.change_verdict(|_| ())
     }
 
@@ -280,17 +285,21 @@ impl Origin {
     }
 
     /// Changes the verdict if that can be stored. Only an operator's order finds none.
-    fn change_verdict(&self, change: impl FnOnce(&mut Verdict)) -> Result<(), Error> {
+    fn change_verdict(&self, change: impl FnOnce(&mut Disqualification)) -> Result<(), Error> {
         let _alone = self.0.writing.lock();
         let why = "an operator has begun to recover the cluster".into();
-        let mut verdict =
-            self.0.verdict.lock().clone().unwrap_or(Verdict { why, ..Verdict::default() });
+        let mut verdict = self
+            .0
+            .verdict
+            .lock()
+            .clone()
+            .unwrap_or(Disqualification { why, ..Disqualification::default() });
         change(&mut verdict);
         self.store_verdict(verdict)
     }
 
     /// The caller holds `writing`.
-    fn store_verdict(&self, verdict: Verdict) -> Result<(), Error> {
+    fn store_verdict(&self, verdict: Disqualification) -> Result<(), Error> {
         record::store(&self.0.dir, &self.evidence(), Some(verdict.clone()))?;
         record::mark(&self.0.dir, true)?;
         *self.0.verdict.lock() = Some(verdict);
@@ -333,7 +342,7 @@ fn warn_of_stopped_copy(sign: &str) -> String {
 }
 
 /// Discards the node's data, and returns the note about that.
-fn replace(dir: &Path, verdict: &Verdict, keep: Option<&Path>) -> Result<String, Error> {
+fn replace(dir: &Path, verdict: &Disqualification, keep: Option<&Path>) -> Result<String, Error> {
     discard::discard(dir, keep)?;
     forget(dir)?;
     Mark::CopyReplaced.note();

@@ -27,7 +27,7 @@ pub(super) struct Record {
     /// The last one that was known.
     claim: Option<Claim>,
     /// It counts only with the mark.
-    verdict: Option<Verdict>,
+    verdict: Option<Disqualification>,
     /// The last node in the directory has not stopped cleanly.
     #[serde(skip)]
     is_marked: bool,
@@ -40,13 +40,13 @@ pub(super) enum Judgement {
     Original,
     /// With the sign of the copy.
     StoppedCopy(String),
-    Waits(Verdict),
+    Waits(Disqualification),
 }
 
 /// The node must not vote under its id any more.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Verdict {
+pub(super) struct Disqualification {
     /// The cause, as a sentence without a full stop.
     pub(super) why: String,
     /// Why the last start could not use the log or the state.
@@ -54,7 +54,7 @@ pub(super) struct Verdict {
     pub(super) order: Option<Order>,
 }
 
-impl Verdict {
+impl Disqualification {
     /// For a directory that shows this `sign` of a copy, and was not stopped cleanly.
     pub(super) fn of_copy(sign: &str) -> Self {
         let why = format!("this data directory is a copy of a running node's: {sign}");
@@ -104,7 +104,7 @@ impl Record {
             return sign.map_or(Judgement::Original, Judgement::StoppedCopy);
         }
         // An order was for the original. In a copy, it would start a recovery by itself.
-        let verdict = sign.as_deref().map(Verdict::of_copy).or(self.verdict);
+        let verdict = sign.as_deref().map(Disqualification::of_copy).or(self.verdict);
         verdict.map_or(Judgement::Original, Judgement::Waits)
     }
 
@@ -138,7 +138,11 @@ pub(super) fn renew(dir: &Path, now: &Evidence) -> Result<(), Error> {
 }
 
 /// Durably replaces the file with a new one, which describes the present volume.
-pub(super) fn store(dir: &Path, now: &Evidence, verdict: Option<Verdict>) -> Result<(), Error> {
+pub(super) fn store(
+    dir: &Path,
+    now: &Evidence,
+    verdict: Option<Disqualification>,
+) -> Result<(), Error> {
     let claim = match &now.claim {
         ClaimAnswer::Absent => None,
         ClaimAnswer::Unknown(_) => {

@@ -14,7 +14,7 @@ pub type Digests = BTreeMap<u64, Digest>;
 
 /// The result of a comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum DigestComparison {
     /// No difference was found.
     Agrees,
     /// This node agrees with the majority; these nodes do not.
@@ -41,9 +41,9 @@ pub fn compare(
     votes: bool,
     others: &BTreeMap<NodeId, Digests>,
     voters: usize,
-) -> Verdict {
+) -> DigestComparison {
     let quorum = voters / 2 + 1;
-    let mut verdict = Verdict::Agrees;
+    let mut verdict = DigestComparison::Agrees;
     for (index, digest) in own {
         let theirs: Vec<(NodeId, Digest)> =
             others.iter().filter_map(|(id, theirs)| Some((*id, *theirs.get(index)?))).collect();
@@ -54,12 +54,12 @@ pub fn compare(
         }
         let agreeing = usize::from(votes) + theirs.len() - differing.len();
         if let Some((witness, majority)) = other_majority(&theirs, *digest, quorum) {
-            return Verdict::Fence { index: *index, own: *digest, majority, witness };
+            return DigestComparison::Fence { index: *index, own: *digest, majority, witness };
         }
         if agreeing >= quorum {
-            verdict = Verdict::OthersDiffer(differing);
-        } else if votes && verdict == Verdict::Agrees {
-            verdict = Verdict::Undecided(*index);
+            verdict = DigestComparison::OthersDiffer(differing);
+        } else if votes && verdict == DigestComparison::Agrees {
+            verdict = DigestComparison::Undecided(*index);
         }
     }
     verdict
@@ -100,7 +100,7 @@ mod tests {
     fn a_node_that_differs_from_a_majority_fences_itself() {
         let theirs = others(&[(2, &[(9, 1), (10, 1)]), (3, &[(10, 1)])]);
         let verdict = compare(&digests(&[(9, 1), (10, 2)]), true, &theirs, 3);
-        assert!(matches!(verdict, Verdict::Fence { index: 10, .. }), "{verdict:?}");
+        assert!(matches!(verdict, DigestComparison::Fence { index: 10, .. }), "{verdict:?}");
     }
 
     #[test]
@@ -108,15 +108,21 @@ mod tests {
         let theirs = others(&[(2, &[(10, 1)]), (3, &[(10, 2)])]);
         assert_eq!(
             compare(&digests(&[(10, 1)]), true, &theirs, 3),
-            Verdict::OthersDiffer(vec![NodeId(3)])
+            DigestComparison::OthersDiffer(vec![NodeId(3)])
         );
     }
 
     #[test]
     fn one_digest_against_one_is_undecided() {
         let theirs = others(&[(2, &[(10, 2)])]);
-        assert_eq!(compare(&digests(&[(10, 1)]), true, &theirs, 3), Verdict::Undecided(10));
-        assert_eq!(compare(&digests(&[(10, 1)]), true, &theirs, 2), Verdict::Undecided(10));
+        assert_eq!(
+            compare(&digests(&[(10, 1)]), true, &theirs, 3),
+            DigestComparison::Undecided(10)
+        );
+        assert_eq!(
+            compare(&digests(&[(10, 1)]), true, &theirs, 2),
+            DigestComparison::Undecided(10)
+        );
     }
 
     #[test]
@@ -124,23 +130,29 @@ mod tests {
         let split = others(&[(1, &[(10, 1)]), (2, &[(10, 2)])]);
         assert_eq!(
             compare(&digests(&[(10, 1)]), false, &split, 3),
-            Verdict::Agrees,
+            DigestComparison::Agrees,
             "the voters will find out"
         );
         let theirs = others(&[(1, &[(10, 1)]), (2, &[(10, 1)])]);
-        assert!(matches!(compare(&digests(&[(10, 2)]), false, &theirs, 3), Verdict::Fence { .. }));
+        assert!(matches!(
+            compare(&digests(&[(10, 2)]), false, &theirs, 3),
+            DigestComparison::Fence { .. }
+        ));
     }
 
     #[test]
     fn three_different_digests_are_undecided() {
         let theirs = others(&[(2, &[(10, 2)]), (3, &[(10, 3)])]);
-        assert_eq!(compare(&digests(&[(10, 1)]), true, &theirs, 3), Verdict::Undecided(10));
+        assert_eq!(
+            compare(&digests(&[(10, 1)]), true, &theirs, 3),
+            DigestComparison::Undecided(10)
+        );
     }
 
     #[test]
     fn only_shared_indexes_are_compared() {
         let theirs = others(&[(2, &[(11, 2)]), (3, &[(12, 3)])]);
-        assert_eq!(compare(&digests(&[(10, 1)]), true, &theirs, 3), Verdict::Agrees);
+        assert_eq!(compare(&digests(&[(10, 1)]), true, &theirs, 3), DigestComparison::Agrees);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use balsa_protocol::command::{Effect, EffectState};
 use balsa_sdk::abi::Collection;
 use prost_reflect::MessageDescriptor;
 
-use super::{Change, Kind, Verdict, messages};
+use super::{Change, Compatibility, Kind, messages};
 use crate::state_machine::View;
 use crate::wasm::{HostFault, Module};
 
@@ -25,7 +25,7 @@ enum Problem {
 pub(super) fn compare(
     change: &Change<'_>,
     old: &Module,
-    verdict: &mut Verdict,
+    verdict: &mut Compatibility,
 ) -> Result<(), HostFault> {
     let problem = |handler: &str| {
         let problem = problem(old, change.new, handler)?;

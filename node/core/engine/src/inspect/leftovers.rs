@@ -9,13 +9,13 @@ use prost_reflect::{DescriptorPool, MessageDescriptor};
 
 use super::messages::{Difference, Number, differences};
 use super::rows::Rows;
-use super::{Change, Kind, Verdict};
+use super::{Change, Compatibility, Kind};
 use crate::wasm::{HostFault, Inspection, Module, value_type};
 
 pub(super) fn compare(
     change: &Change<'_>,
     old: &Module,
-    verdict: &mut Verdict,
+    verdict: &mut Compatibility,
 ) -> Result<(), HostFault> {
     use abi::Kind::{Item, Journal, Map, Versions};
     let (Some(view), Some(active), Some(declared)) =

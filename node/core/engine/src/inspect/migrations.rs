@@ -7,7 +7,7 @@ use balsa_sdk::{Key, Map, Version};
 use prost::Message;
 
 use super::rows::Rows;
-use super::{Change, Kind, Verdict};
+use super::{Change, Compatibility, Kind};
 use crate::state_machine::View;
 use crate::storage::keys;
 use crate::wasm::{HostFault, Module};
@@ -53,7 +53,7 @@ impl View {
 pub(super) fn compare(
     change: &Change<'_>,
     old: &Module,
-    verdict: &mut Verdict,
+    verdict: &mut Compatibility,
 ) -> Result<(), HostFault> {
     let Some(declaration) = change.new.declaration() else { return Ok(()) };
     let (from, new) = (old.version(), Successor { version: change.new.version(), declaration });
@@ -132,7 +132,7 @@ fn may_repeat<'a>(declaration: &'a abi::Declaration, unnamed: &str) -> Vec<&'a S
 pub(super) fn excuse_untouched(
     change: &Change<'_>,
     old: &Module,
-    verdict: &mut Verdict,
+    verdict: &mut Compatibility,
 ) -> Result<(), HostFault> {
     let Some((view, declaration)) = change.view.zip(change.new.declaration()) else {
         return Ok(());

@@ -48,7 +48,7 @@ use balsa_protocol::command as pb;
 pub use self::migrations::Conversions;
 pub use self::needs::{callers, unmet_needs};
 pub use self::takeover::{KEEP_THE_NAME, Services, predecessors, services, services_in};
-pub use self::verdict::{Allowed, Kind, Objection, Verdict, why_refused};
+pub use self::verdict::{Allowed, Compatibility, Kind, Objection, why_refused};
 pub use self::warnings::{add_late_losses, add_warning, add_warnings, foresee_repetition};
 use crate::state_machine::{Registry, View};
 use crate::wasm::{HostFault, Module};
@@ -71,8 +71,8 @@ pub struct Change<'a> {
 }
 
 /// Returns what speaks against a change. It may read whole collections, so it blocks.
-pub fn compare(change: &Change<'_>) -> Result<Verdict, HostFault> {
-    let mut verdict = Verdict::default();
+pub fn compare(change: &Change<'_>) -> Result<Compatibility, HostFault> {
+    let mut verdict = Compatibility::default();
     if let Some(why) = change.invalid() {
         verdict.object(Kind::Invalid, change.name, why);
         // Otherwise an operator would remove the module that is in the way, and learn this later.

@@ -7,13 +7,13 @@
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
 
 use super::messages::differences;
-use super::{Change, Kind, Verdict};
+use super::{Change, Compatibility, Kind};
 use crate::state_machine::View;
 use crate::wasm::{MethodKind, Module, reads_only};
 
 /// Compares the new version with its callees and its callers. What does not fit the active version
 /// either was allowed before.
-pub(super) fn compare(change: &Change<'_>, verdict: &mut Verdict) {
+pub(super) fn compare(change: &Change<'_>, verdict: &mut Compatibility) {
     let Change { name, new, .. } = *change;
     if has_undeclared_calls(new) {
         verdict.unchecked.push("its calls of other modules, which it does not declare".into());

@@ -7,7 +7,7 @@ use balsa_sdk::abi::{self, Collection, Concern, Finding, Record, Successor, titl
 
 use super::messages::{self, Difference};
 use super::rows::{Rows, prefix, retries_prefix};
-use super::{Change, Kind, Verdict};
+use super::{Change, Compatibility, Kind};
 use crate::wasm::{HostFault, Module};
 
 struct Comparison<'a> {
@@ -17,13 +17,13 @@ struct Comparison<'a> {
     rows: Option<Rows<'a>>,
     /// Whether the new code was active before.
     returns: bool,
-    verdict: &'a mut Verdict,
+    verdict: &'a mut Compatibility,
 }
 
 pub(super) fn compare(
     change: &Change<'_>,
     old: &Module,
-    verdict: &mut Verdict,
+    verdict: &mut Compatibility,
 ) -> Result<(), HostFault> {
     let (new, from, to) = (change.new, old.version(), change.new.version());
     let rows = change.view.map(|view| Rows { view, module: change.name });

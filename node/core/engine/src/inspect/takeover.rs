@@ -10,7 +10,7 @@ use balsa_protocol::command as pb;
 use balsa_protocol::ids::ModuleHash;
 use balsa_sdk::abi;
 
-use super::{Allowed, Change, Kind, Verdict};
+use super::{Allowed, Change, Compatibility, Kind};
 use crate::state_machine::View;
 use crate::storage::keys;
 use crate::wasm::{HostFault, Inspection, Method, Module, on_a_deep_stack};
@@ -63,7 +63,7 @@ fn rivals(view: &View, name: &str, new: &Module) -> Vec<String> {
 }
 
 /// Objects to each other module, active or stopped, that has rows and one of the new services.
-pub(super) fn compare(change: &Change<'_>, verdict: &mut Verdict) -> Result<(), HostFault> {
+pub(super) fn compare(change: &Change<'_>, verdict: &mut Compatibility) -> Result<(), HostFault> {
     let Change { name, new, view: Some(view), .. } = *change else { return Ok(()) };
     let mut others = Vec::new();
     for row in view.registry().rows().filter(|row| row.name != name) {

@@ -67,7 +67,7 @@ pub struct Allowed {
 
 /// The result of [`compare`](super::compare).
 #[derive(Debug, Clone, Default)]
-pub struct Verdict {
+pub struct Compatibility {
     /// Also those that are allowed by their id.
     pub objections: Vec<Objection>,
     /// Prefixes of the module's keys that must still have no rows at the activation.
@@ -168,7 +168,7 @@ impl Allowed {
     }
 }
 
-impl Verdict {
+impl Compatibility {
     pub(super) fn object(&mut self, kind: Kind, place: impl Into<String>, text: impl Into<String>) {
         self.objections.push(Objection { kind, place: place.into(), text: text.into() });
     }

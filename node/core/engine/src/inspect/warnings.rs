@@ -6,7 +6,7 @@ use balsa_sdk::abi::Record;
 use prost::Message;
 
 use super::rows::{Rows, record_key};
-use super::{Change, Kind, Verdict, stored};
+use super::{Change, Compatibility, Kind, stored};
 use crate::command::Outcome;
 use crate::state_machine::{ActiveModule, View};
 use crate::storage::Txn;
@@ -88,7 +88,7 @@ pub fn add_warnings(view: &View, row: &mut pb::Activation) -> Result<(), HostFau
 pub fn add_late_losses(change: &Change<'_>, row: &mut pb::Activation) -> Result<(), HostFault> {
     let Some(pb::activation::Outcome::Activated(done)) = &mut row.outcome else { return Ok(()) };
     let Some(old) = change.old else { return Ok(()) };
-    let mut verdict = Verdict::default();
+    let mut verdict = Compatibility::default();
     stored::compare(change, old, &mut verdict)?;
     for lost in verdict.standing(change.allowed).filter(|it| it.kind == Kind::Lost) {
         let remedy = format!("activate {} again before those rows are written", old.version());

@@ -27,7 +27,7 @@ use prost::Message;
 use super::digest::Fold;
 use super::execute::Job;
 use super::sequences::{self, SequenceKey};
-use super::sessions::{self, Attempt, Slot, Verdict};
+use super::sessions::{self, Attempt, KeyLookup, Slot};
 use super::versions::Feature;
 use super::{StateMachine, View, alarms, effects, footprints, settings};
 use crate::command::{APPLY_VERSION, Outcome, Refusal, Reply, TrapClass};
@@ -332,17 +332,17 @@ impl StateMachine {
         };
         let (slot, ran_at) = match verdict {
             None => (None, None),
-            Some(Verdict::New(slot)) => {
+            Some(KeyLookup::New(slot)) => {
                 let slot = slot.received_at(call.received_ms);
                 if let Some(refusal) = slot.why_too_late(&self.view.progress) {
                     return Ok(Reply::refused(refusal, None));
                 }
                 (Some(Memory::Key(slot)), None)
             }
-            Some(Verdict::InTurn(turn)) => (Some(Memory::Sequence(turn)), None),
-            Some(Verdict::Again(first)) => (None, Some(first)),
-            Some(Verdict::Replay(row)) => return Ok(replay(row)),
-            Some(Verdict::Refused(refusal)) => return Ok(Reply::refused(refusal, None)),
+            Some(KeyLookup::InTurn(turn)) => (Some(Memory::Sequence(turn)), None),
+            Some(KeyLookup::Again(first)) => (None, Some(first)),
+            Some(KeyLookup::Replay(row)) => return Ok(replay(row)),
+            Some(KeyLookup::Refused(refusal)) => return Ok(Reply::refused(refusal, None)),
         };
         // An expired session that is replaced was deleted. That stays, also if the call fails.
         self.merge(fold)?;
@@ -400,7 +400,7 @@ impl StateMachine {
         module: &str,
         call: &pb::Call,
         key: &str,
-    ) -> Result<Verdict, HostFault> {
+    ) -> Result<KeyLookup, HostFault> {
         let attempt = Attempt::of(module, call, key);
         let View { progress, limits, .. } = &mut self.view;
         self.sessions.check(&mut self.txn, progress, limits, &attempt)

@@ -130,7 +130,7 @@ pub(super) struct Attempt<'a> {
 
 /// What to do with an attempt.
 #[derive(Debug)]
-pub(super) enum Verdict {
+pub(super) enum KeyLookup {
     /// It was not seen before: run it, then remember it here.
     New(Slot),
     /// It is the next command of its [sequence](super::sequences): run it.
@@ -360,10 +360,10 @@ impl Sessions {
         progress: &mut Progress,
         limits: &Replicated,
         attempt: &Attempt<'_>,
-    ) -> Result<Verdict, HostFault> {
+    ) -> Result<KeyLookup, HostFault> {
         let mut slot = Slot::of(attempt, progress);
         if slot.at.minted_ms.is_some_and(|minted| minted < progress.forgotten_before_ms) {
-            return Ok(Verdict::Refused(Refusal::KeyForgotten));
+            return Ok(KeyLookup::Refused(Refusal::KeyForgotten));
         }
         if let Some(bytes) = self.find(txn, &slot.at)? {
             let row: pb::Session = decode(&bytes)?;
@@ -373,16 +373,16 @@ impl Sessions {
             forget_opaque(txn, progress, &row, &slot.at.key, bytes.len());
         }
         if slot.quoted_ms.is_some_and(|minted| minted < progress.forgotten_before_ms) {
-            return Ok(Verdict::Refused(Refusal::KeyForgotten));
+            return Ok(KeyLookup::Refused(Refusal::KeyForgotten));
         }
         if let Some(verdict) = self.recall(txn, (progress, limits), attempt, &mut slot)? {
             return Ok(verdict);
         }
         if !self.is_in_turn(txn, progress, attempt)? {
-            return Ok(Verdict::Refused(Refusal::OutOfTurn));
+            return Ok(KeyLookup::Refused(Refusal::OutOfTurn));
         }
         let is_full = progress.session_rows >= progress.keys_max(limits);
-        Ok(if is_full { Verdict::Refused(Refusal::KeysFull) } else { Verdict::New(slot) })
+        Ok(if is_full { KeyLookup::Refused(Refusal::KeysFull) } else { KeyLookup::New(slot) })
     }
 
     /// Remembers that the command of `slot`, whose writes are still in `txn`, ran at `index` and
@@ -544,14 +544,14 @@ impl Slot {
     }
 
     /// What to do with an attempt whose key has this row.
-    fn verdict_on(&self, row: pb::Session) -> Verdict {
+    fn verdict_on(&self, row: pb::Session) -> KeyLookup {
         let hashes = [self.request_hash, self.earlier_hash];
         let is_same = hashes.iter().any(|hash| row.request_hash == hash[..])
             || self.canonical_hash.is_some_and(|hash| row.canonical_hash == hash[..]);
         match (is_same, &row.outcome) {
-            (true, Some(_)) => Verdict::Replay(row),
-            (true, None) => Verdict::Again(row.index),
-            (false, _) => Verdict::Refused(Refusal::KeyReused),
+            (true, Some(_)) => KeyLookup::Replay(row),
+            (true, None) => KeyLookup::Again(row.index),
+            (false, _) => KeyLookup::Refused(Refusal::KeyReused),
         }
     }
 

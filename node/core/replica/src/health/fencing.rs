@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use balsa_consensus::cluster::Cluster;
 use balsa_consensus::fatal::Fatal;
-use balsa_consensus::raft::exchange::{Digests, Verdict, compare, first_difference};
+use balsa_consensus::raft::exchange::{DigestComparison, Digests, compare, first_difference};
 use balsa_engine::marks::Event;
 use balsa_protocol::ids::{Digest, NodeId};
 use balsa_protocol::peer::peer_client::PeerClient;
@@ -60,7 +60,7 @@ impl Fencing {
         let votes = voters.iter().any(|(id, _)| *id == own);
         let verdict = compare(&ours, votes, &others, voters.len());
         let undecided = match &verdict {
-            Verdict::Undecided(index) => Some(format!(
+            DigestComparison::Undecided(index) => Some(format!(
                 "the nodes' states differ at index {index} and none has a majority; no commands \
                  are accepted"
             )),
@@ -71,11 +71,11 @@ impl Fencing {
             tracing::error!("{why}");
         }
         let differ = match verdict {
-            Verdict::OthersDiffer(ids) => ids,
-            Verdict::Fence { index, own, majority, witness } => {
+            DigestComparison::OthersDiffer(ids) => ids,
+            DigestComparison::Fence { index, own, majority, witness } => {
                 return self.fence(index, own, majority, witness).await;
             }
-            Verdict::Agrees | Verdict::Undecided(_) => Vec::new(),
+            DigestComparison::Agrees | DigestComparison::Undecided(_) => Vec::new(),
         };
         if !differ.is_empty() && differ != *odd {
             Event::Diverged.note();
@@ -148,6 +148,6 @@ mod tests {
         let (healthy, fenced) = (status(0, 1, ""), status(1, 2, "its state differs"));
         let others = comparable([(NodeId(2), &healthy), (NodeId(3), &fenced)].into_iter());
         let own = (0..=100).map(|index| (index, Digest([1; 32]))).collect();
-        assert_eq!(compare(&own, true, &others, 3), Verdict::Agrees);
+        assert_eq!(compare(&own, true, &others, 3), DigestComparison::Agrees);
     }
 }

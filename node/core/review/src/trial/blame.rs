@@ -15,7 +15,7 @@ use balsa_protocol::command::{InvariantResult, TrialFinding, TrialFindingKind, c
 
 use super::branch::{Branch, Mark};
 use super::{ActiveResponses, Part, Trial};
-use crate::invariant::{self, Verdict};
+use crate::invariant::{self, InvariantCheck};
 use crate::rehearsal::Unfinished;
 use crate::{Review, Stage, replay};
 
@@ -53,9 +53,9 @@ impl Trial<'_> {
         review.invariant = Some(before.clone());
 
         match before {
-            Verdict::Holds => return self.check_parts(rule, ends, entries, active, review),
-            Verdict::Broken(why) => self.blame_migration(rule, &migrated, &why, review)?,
-            Verdict::Unchecked(why) | Verdict::Exhausted(why) => {
+            InvariantCheck::Holds => return self.check_parts(rule, ends, entries, active, review),
+            InvariantCheck::Broken(why) => self.blame_migration(rule, &migrated, &why, review)?,
+            InvariantCheck::Unchecked(why) | InvariantCheck::Exhausted(why) => {
                 review.leave_unchecked(format!("the invariant: {why}"));
                 return Ok(());
             }
@@ -67,7 +67,7 @@ impl Trial<'_> {
         if let Some(old) = old.filter(|old| old.module.has_invariant())
             && !review.score.has_findings()
             && invariant::sees_all_rows(&old.module, &rule.module)?
-            && self.judge(old, &migrated, None)? == Verdict::Holds
+            && self.judge(old, &migrated, None)? == InvariantCheck::Holds
         {
             self.check_parts(old, ends, entries, active, review)?;
         }
@@ -92,20 +92,22 @@ impl Trial<'_> {
             }
 
             let after = self.judge(rule, &end.view, None)?;
-            if after != Verdict::Holds {
+            if after != InvariantCheck::Holds {
                 review.score.invariant[1] = result(&after);
             }
             match after {
-                Verdict::Holds => {}
-                Verdict::Broken(why) if self.active_fails_too(rule, *part, entries, active)? => {
+                InvariantCheck::Holds => {}
+                InvariantCheck::Broken(why)
+                    if self.active_fails_too(rule, *part, entries, active)? =>
+                {
                     warn(TrialFindingKind::InvariantByBoth, &why, review);
                     review.leave_unchecked(BROKEN_BY_BOTH.into());
                     break;
                 }
-                Verdict::Broken(why) => {
+                InvariantCheck::Broken(why) => {
                     return self.blame_call(rule, branch, steps, why, active, review);
                 }
-                Verdict::Unchecked(why) | Verdict::Exhausted(why) => {
+                InvariantCheck::Unchecked(why) | InvariantCheck::Exhausted(why) => {
                     review.leave_unchecked(format!("the invariant after the calls: {why}"));
                     break;
                 }
@@ -120,11 +122,11 @@ impl Trial<'_> {
         rule: &ActiveModule,
         view: &View,
         deadline: Option<Instant>,
-    ) -> Result<Verdict, HostFault> {
+    ) -> Result<InvariantCheck, HostFault> {
         let fuel = self.bounds.invariant_fuel;
         let watcher = self.bounds.watcher.clone();
         if let Err(why) = watcher(Stage::Invariant, false) {
-            return Ok(Verdict::Exhausted(why));
+            return Ok(InvariantCheck::Exhausted(why));
         }
 
         let ended = Arc::new(OnceLock::new());
@@ -150,8 +152,8 @@ impl Trial<'_> {
         let bounds = CheckBounds { fuel, memory_bytes, pace: Pace(Arc::new(pace)) };
         // The words of a trap may have users' data, so they are kept only for a failure.
         Ok(match invariant::run(rule, view, Some(bounds), describe)? {
-            Verdict::Exhausted(_) => {
-                Verdict::Exhausted(ended.get().map_or(TOO_LARGE, String::as_str).into())
+            InvariantCheck::Exhausted(_) => {
+                InvariantCheck::Exhausted(ended.get().map_or(TOO_LARGE, String::as_str).into())
             }
             verdict => verdict,
         })
@@ -194,15 +196,15 @@ impl Trial<'_> {
 
         // A failure on the old rows proves nothing, since the new invariant may need the migration.
         if invariant::sees_all_rows(&new.module, &old.module)?
-            && self.judge(new, &real, None)? == Verdict::Holds
+            && self.judge(new, &real, None)? == InvariantCheck::Holds
         {
             return Ok(InvariantByMigration);
         }
 
         // So the old invariant decides.
         match old.module.has_invariant().then(|| self.judge(old, &real, None)).transpose()? {
-            Some(Verdict::Holds) => {}
-            Some(Verdict::Broken(_)) => return Ok(InvariantFailedBefore),
+            Some(InvariantCheck::Holds) => {}
+            Some(InvariantCheck::Broken(_)) => return Ok(InvariantFailedBefore),
             _ => return Ok(InvariantUnexplained),
         }
         // If that cannot read the migrated rows either, the new one counts as its translation.
@@ -244,7 +246,7 @@ impl Trial<'_> {
             old.module.has_invariant().then_some((old, is_newest)),
         ];
         for (rule, has_held) in rules.into_iter().flatten() {
-            if has_held || self.judge(rule, &before, None)? == Verdict::Holds {
+            if has_held || self.judge(rule, &before, None)? == InvariantCheck::Holds {
                 return Ok(self.judge(rule, &after, None)?.is_broken());
             }
         }
@@ -333,16 +335,16 @@ impl Trial<'_> {
             let middle = marks.len() / 2;
             let Mark { steps, view } = &marks[middle];
             match self.judge(rule, view, Some(search.deadline))? {
-                Verdict::Holds => {
+                InvariantCheck::Holds => {
                     search.steps.start = *steps;
                     marks = &marks[middle + 1..];
                 }
-                Verdict::Broken(why) => {
+                InvariantCheck::Broken(why) => {
                     search.steps.end = *steps;
                     search.why = why;
                     marks = &marks[..middle];
                 }
-                Verdict::Unchecked(_) | Verdict::Exhausted(_) => return Ok(false),
+                InvariantCheck::Unchecked(_) | InvariantCheck::Exhausted(_) => return Ok(false),
             }
         }
         Ok(true)
@@ -368,11 +370,11 @@ fn warn(kind: TrialFindingKind, why: &str, review: &mut Review) {
     review.score.warn(warning, String::new(), why);
 }
 
-fn result(verdict: &Verdict) -> InvariantResult {
+fn result(verdict: &InvariantCheck) -> InvariantResult {
     match verdict {
-        Verdict::Holds => InvariantResult::Passes,
-        Verdict::Broken(_) => InvariantResult::Fails,
-        Verdict::Unchecked(_) | Verdict::Exhausted(_) => InvariantResult::Unchecked,
+        InvariantCheck::Holds => InvariantResult::Passes,
+        InvariantCheck::Broken(_) => InvariantResult::Fails,
+        InvariantCheck::Unchecked(_) | InvariantCheck::Exhausted(_) => InvariantResult::Unchecked,
     }
 }
 

@@ -15,7 +15,7 @@ use super::branch::Branch;
 use super::compare::End;
 use super::remembered::{Spent, run_command};
 use super::{ActiveResponses, Trial};
-use crate::invariant::Verdict;
+use crate::invariant::InvariantCheck;
 use crate::rehearsal::Unfinished;
 use crate::rewind::schema_of;
 use crate::{Bounds, Review, Rewind, Stage};
@@ -126,11 +126,11 @@ impl Trial<'_> {
         let after = run(&self.rehearsed.fork, rewind)?.0.view();
         let rule = after.registry().get(self.candidate.name()).expect("it serves on the copy");
         let why = match self.judge(rule, &after, None)? {
-            Verdict::Broken(why) => why,
-            verdict => return Ok(verdict == Verdict::Holds),
+            InvariantCheck::Broken(why) => why,
+            verdict => return Ok(verdict == InvariantCheck::Holds),
         };
         let after_active = run(&self.real_state()?, rewind)?.0.view();
-        if self.judge(rule, &after_active, None)? != Verdict::Holds {
+        if self.judge(rule, &after_active, None)? != InvariantCheck::Holds {
             return Ok(false);
         }
 

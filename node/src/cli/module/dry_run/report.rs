@@ -3,7 +3,7 @@
 use balsa_engine::inspect::row_json::RowDecoder;
 use balsa_engine::state_machine::Registry;
 use balsa_engine::wasm::Module;
-use balsa_history::{ChangedRows, Differences, Verdict};
+use balsa_history::{ChangedRows, Differences, InvariantCheck};
 use balsa_protocol::command::Activated;
 use balsa_protocol::ids::short;
 use balsa_protocol::limits::Replicated;
@@ -34,12 +34,12 @@ pub(super) struct Report {
     pub(super) rows_changed: usize,
     pub(super) first_rows: ChangedRows,
     /// Of the invariant and the indexes, after the activation.
-    pub(super) check: Option<Verdict>,
+    pub(super) check: Option<InvariantCheck>,
     /// Otherwise, a check only compares indexes.
     pub(super) has_invariant: bool,
     pub(super) differences: Option<Differences>,
     /// The check after the commands of an archive.
-    pub(super) last_check: Option<Verdict>,
+    pub(super) last_check: Option<InvariantCheck>,
 }
 
 impl Report {
@@ -52,10 +52,10 @@ impl Report {
     /// The worst result of the checks, unless they hold.
     pub(super) fn doubt(&self) -> Option<&'static str> {
         let mut checks = self.check.iter().chain(&self.last_check);
-        if checks.clone().any(Verdict::is_broken) {
+        if checks.clone().any(InvariantCheck::is_broken) {
             return Some("an invariant is broken");
         }
-        checks.any(|it| *it != Verdict::Holds).then_some("the state was not checked")
+        checks.any(|it| *it != InvariantCheck::Holds).then_some("the state was not checked")
     }
 
     pub(super) fn to_json(&self, module: &Module, ok: bool) -> Value {
@@ -136,15 +136,15 @@ impl Report {
     fn print_check(
         &self,
         name: &str,
-        check: Option<&Verdict>,
+        check: Option<&InvariantCheck>,
         ok: bool,
         terminal: &mut Terminal,
     ) -> Result<(), Error> {
         match check {
-            Some(Verdict::Holds) if !self.has_invariant => {
+            Some(InvariantCheck::Holds) if !self.has_invariant => {
                 terminal.line(format!("{name}: indexes agree; the module has no invariant"))
             }
-            Some(check) if *check == Verdict::Holds || !ok => {
+            Some(check) if *check == InvariantCheck::Holds || !ok => {
                 terminal.line(format!("{name}: {check}"))
             }
             Some(check) => terminal.warn(format!("{name}: {check}")),

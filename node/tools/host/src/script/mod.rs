@@ -22,7 +22,7 @@ pub use finding::{Finding, Kind, check};
 pub(crate) use known::Known;
 pub use lines::{LineError, lines};
 pub use read::examples;
-pub use session::{Environment, Replied, Session, Verdict};
+pub use session::{Environment, LineResult, Replied, Session};
 pub use step::{Activate, Done, Step};
 pub use types::answer_type;
 

@@ -50,7 +50,7 @@ pub struct Replied {
     /// The reply, in one line.
     pub json: String,
     /// Whether a script goes on.
-    pub verdict: Verdict,
+    pub verdict: LineResult,
     /// The step that has run, if the line is one.
     pub step: Option<Step>,
     /// What it has found, also if it expected that.
@@ -59,7 +59,7 @@ pub struct Replied {
 
 /// How a line has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum LineResult {
     /// As it should.
     Passed,
     /// The module has a bug, is refused, or has not done what the line expects.
@@ -115,7 +115,7 @@ impl<'a, E: Environment> Session<'a, E> {
         for line in lines(from) {
             let (line, text) = line?;
             let Replied { verdict, step, finding, .. } = self.line(&text);
-            if let Verdict::Failed(why) | Verdict::Invalid(why) = verdict {
+            if let LineResult::Failed(why) | LineResult::Invalid(why) = verdict {
                 return Err(LineError { line, why, finding: finding.map(Box::new) });
             }
             match Members::parse(&text).and_then(|line| read::verb(&line)) {
@@ -131,7 +131,7 @@ impl<'a, E: Environment> Session<'a, E> {
     pub fn line(&mut self, text: &str) -> Replied {
         self.judge(text).unwrap_or_else(|why| Replied {
             json: Object::of("error", &*why).to_string(),
-            verdict: Verdict::Invalid(why),
+            verdict: LineResult::Invalid(why),
             step: None,
             finding: None,
         })
@@ -159,7 +159,7 @@ impl<'a, E: Environment> Session<'a, E> {
         let json = reply.with("failed", failed.as_deref()).to_string();
         Ok(Replied {
             json,
-            verdict: failed.map_or(Verdict::Passed, Verdict::Failed),
+            verdict: failed.map_or(LineResult::Passed, LineResult::Failed),
             step,
             finding,
         })

@@ -27,7 +27,7 @@ use prost::Message;
 use self::eviction::{EVERYONE, Rank, Summary};
 pub use self::key::{Place, SequenceKey};
 use super::rows::{corrupt, decode, load};
-use super::sessions::{Slot, Verdict};
+use super::sessions::{KeyLookup, Slot};
 use super::{StateMachine, View};
 use crate::command::{Outcome, Refusal, Reply};
 use crate::policy::Caller;
@@ -162,16 +162,16 @@ impl StateMachine {
         call: &pb::Call,
         id: [u8; 16],
         place: Place,
-    ) -> Result<Verdict, HostFault> {
+    ) -> Result<KeyLookup, HostFault> {
         let Place { opened, number, first_open } = place;
         let owner = owner(Caller { name: &call.caller, claims: &call.claims, metadata: "" });
         let row = self.sequence(owner, id)?;
         let Some(mut row) = row.filter(|row| row.opened == opened && !self.is_restored(opened))
         else {
-            return Ok(Verdict::Refused(Refusal::SequenceForgotten));
+            return Ok(KeyLookup::Refused(Refusal::SequenceForgotten));
         };
         if number > row.next.max(first_open) {
-            return Ok(Verdict::Refused(Refusal::OutOfTurn));
+            return Ok(KeyLookup::Refused(Refusal::OutOfTurn));
         }
 
         let request_hash = request_hash(call);
@@ -182,15 +182,15 @@ impl StateMachine {
         if number < row.next {
             let reply = number.checked_sub(first_kept).map(|at| &row.replies[at as usize]);
             return Ok(match reply {
-                None => Verdict::Refused(Refusal::KeyForgotten),
+                None => KeyLookup::Refused(Refusal::KeyForgotten),
                 Some(reply) if reply.request_hash != request_hash[..] => {
-                    Verdict::Refused(Refusal::KeyReused)
+                    KeyLookup::Refused(Refusal::KeyReused)
                 }
-                Some(reply) if has_whole_outcome(reply) => Verdict::Replay(reply.clone()),
+                Some(reply) if has_whole_outcome(reply) => KeyLookup::Replay(reply.clone()),
                 Some(reply) => match self.check_plain_key(module, call, &key)? {
-                    replay @ Verdict::Replay(_) => replay,
-                    _ if reply.outcome.is_some() => Verdict::Replay(reply.clone()),
-                    _ => Verdict::Refused(Refusal::KeyForgotten),
+                    replay @ KeyLookup::Replay(_) => replay,
+                    _ if reply.outcome.is_some() => KeyLookup::Replay(reply.clone()),
+                    _ => KeyLookup::Refused(Refusal::KeyForgotten),
                 },
             });
         }
@@ -200,10 +200,10 @@ impl StateMachine {
         row.replies.drain(..confirmed as usize);
         row.next = number;
         let overflow = match self.check_plain_key(module, call, &key)? {
-            Verdict::New(slot) => Some(slot),
+            KeyLookup::New(slot) => Some(slot),
             _ => None,
         };
-        Ok(Verdict::InTurn(Box::new(NextCommand {
+        Ok(KeyLookup::InTurn(Box::new(NextCommand {
             owner,
             id,
             row,

@@ -12,7 +12,7 @@ use balsa_protocol::limits::Replicated;
 use super::fingerprints::{EVICTED_PER_STEP, Fingerprint, Fingerprints, Print, tag};
 use super::packs::Place;
 use super::shares::Share;
-use super::{Address, Attempt, EVICTED_PER_TICK, Sessions, Slot, Verdict};
+use super::{Address, Attempt, EVICTED_PER_TICK, KeyLookup, Sessions, Slot};
 use crate::command::Refusal;
 use crate::fail_point::FailPoint;
 use crate::marks::Mark;
@@ -37,7 +37,7 @@ impl Sessions {
         (progress, limits): (&Progress, &Replicated),
         attempt: &Attempt<'_>,
         slot: &mut Slot,
-    ) -> Result<Option<Verdict>, HostFault> {
+    ) -> Result<Option<KeyLookup>, HostFault> {
         let Some(all) = fingerprints_for(progress, attempt, slot) else { return Ok(None) };
         let print = all.find(txn, &slot.at.key, attempt.caller)?;
 
@@ -47,7 +47,7 @@ impl Sessions {
         if let Some(own) = all.own(txn, &print)?.filter(|_| !FailPoint::LateRetryRuns.is_on()) {
             Mark::LateRetryRefused.note();
             let is_same = slot.hashes().into_iter().flatten().any(|hash| tag(&hash) == own.request);
-            return Ok(Some(Verdict::Refused(match (is_same, slot.has_turn) {
+            return Ok(Some(KeyLookup::Refused(match (is_same, slot.has_turn) {
                 (false, _) => Refusal::KeyReused,
                 (true, false) => Refusal::ResponseForgotten,
                 // The client would take this success for that of the whole stream.
@@ -57,7 +57,7 @@ impl Sessions {
 
         let share = all.share(txn, limits, print.caller, self.now_ms)?;
         if share.as_ref().is_some_and(|share| !all.admits(limits, share)) {
-            return Ok(Some(Verdict::Refused(Refusal::OpaqueKeysFull)));
+            return Ok(Some(KeyLookup::Refused(Refusal::OpaqueKeysFull)));
         }
         slot.reserved = Some(Box::new(Reserved { print, share }));
         Ok(None)

@@ -15,7 +15,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use prost::Message;
 
-use super::super::sessions::{Attempt, EVICTED_PER_ENTRY, EVICTED_PER_TICK, Sessions, Verdict};
+use super::super::sessions::{Attempt, EVICTED_PER_ENTRY, EVICTED_PER_TICK, KeyLookup, Sessions};
 use super::super::{Progress, StateMachine};
 use crate::clock::LogClock;
 use crate::command::{APPLY_VERSION, Outcome, Refusal, Reply};
@@ -149,8 +149,8 @@ impl Cluster {
             .check(&mut self.txn, &mut self.progress, &self.limits, &attempt)
             .unwrap()
         {
-            Verdict::InTurn(_) => unreachable!("no key here has a sequence"),
-            Verdict::New(slot) => {
+            KeyLookup::InTurn(_) => unreachable!("no key here has a sequence"),
+            KeyLookup::New(slot) => {
                 let (txn, outcome) =
                     (&mut self.txn, pb::Outcome::from(&Outcome::Refused(Refusal::NotACommand)));
                 assert!(
@@ -161,9 +161,9 @@ impl Cluster {
                 self.txn.merge(|_, _| ());
                 Answer::Ran
             }
-            Verdict::Replay(_) => Answer::Replayed,
-            Verdict::Again(_) => unreachable!("all replies are small"),
-            Verdict::Refused(refusal) => {
+            KeyLookup::Replay(_) => Answer::Replayed,
+            KeyLookup::Again(_) => unreachable!("all replies are small"),
+            KeyLookup::Refused(refusal) => {
                 assert_eq!(refusal, Refusal::KeyForgotten);
                 Answer::Refused
             }

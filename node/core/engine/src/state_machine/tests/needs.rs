@@ -1,6 +1,6 @@
 //! New versions against the tags of effects in flight, and against callers and callees.
 
-use crate::inspect::{self, Allowed, Change, Verdict, unmet_needs};
+use crate::inspect::{self, Allowed, Change, Compatibility, unmet_needs};
 use crate::testing::courier::{self, Declaring, Fields, Type};
 use crate::testing::shop::{SHOP, Shop, with_shop};
 
@@ -8,7 +8,7 @@ const NUMBER: &str = "google.protobuf.UInt32Value";
 const OWN: &str = "shop.v1.CourierText";
 const CENTS: Fields<'_> = &[("cents", Type::Uint32)];
 
-fn verdict(shop: &Shop, name: &str, wasm: &[u8], allowed: &[&str]) -> Verdict {
+fn verdict(shop: &Shop, name: &str, wasm: &[u8], allowed: &[&str]) -> Compatibility {
     let mut other = Shop::new();
     other.activate(name, wasm, None);
     let (view, other) = (shop.view(), other.view());
@@ -20,7 +20,7 @@ fn verdict(shop: &Shop, name: &str, wasm: &[u8], allowed: &[&str]) -> Verdict {
 }
 
 #[track_caller]
-fn assert_objects(verdict: &Verdict, expected: &str) {
+fn assert_objects(verdict: &Compatibility, expected: &str) {
     let said: String = verdict.objections.iter().map(|it| &*it.text).collect();
     assert!(said.contains(expected) && said.is_empty() == expected.is_empty(), "{verdict:?}");
 }

@@ -10,7 +10,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::super::Progress;
-use super::super::sessions::{Attempt, Sessions, Verdict};
+use super::super::sessions::{Attempt, KeyLookup, Sessions};
 use crate::command::{Outcome, Refusal};
 use crate::measure::Stopwatch;
 use crate::state_machine::versions::Feature;
@@ -183,13 +183,13 @@ fn a_key_whose_reply_is_not_kept_takes_no_room_of_large_replies() {
             canonical_hash: b"",
             after: None,
         };
-        let Ok(Verdict::New(slot)) = sessions.check(txn, progress, limits, attempt) else {
+        let Ok(KeyLookup::New(slot)) = sessions.check(txn, progress, limits, attempt) else {
             panic!()
         };
         let large = (&Outcome::Ok(vec![0; 5000].into())).into();
         assert!(sessions.remember(txn, progress, limits, slot, 7, large).unwrap());
         txn.merge(|_, _| ());
-        assert!(matches!(sessions.check(txn, progress, limits, attempt), Ok(Verdict::Again(7))));
+        assert!(matches!(sessions.check(txn, progress, limits, attempt), Ok(KeyLookup::Again(7))));
         assert_eq!(progress.small_bytes, progress.session_bytes);
     }
 }

@@ -7,7 +7,7 @@ use balsa_protocol::kvstore::{GetRequest, Operation, PutRequest, TxnRequest, ope
 use balsa_protocol::limits::Replicated;
 use prost::Message;
 
-use super::super::sessions::{Attempt, Sessions, Verdict};
+use super::super::sessions::{Attempt, KeyLookup, Sessions};
 use super::super::{Progress, StateMachine, key_in_stream};
 use crate::command::{Outcome, Refusal, Reply};
 use crate::storage::{Database, Txn};
@@ -175,7 +175,8 @@ fn an_error_that_is_too_large_to_be_kept_stops_its_stream_too() {
         caller: "".into(),
         after: Some(after),
     };
-    let Ok(Verdict::New(slot)) = sessions.check(txn, progress, limits, &attempt("k/0", "")) else {
+    let Ok(KeyLookup::New(slot)) = sessions.check(txn, progress, limits, &attempt("k/0", ""))
+    else {
         panic!("the key is new");
     };
     let error = pb::Status { code: 9, message: "x".repeat(5000), ..pb::Status::default() };
@@ -183,5 +184,5 @@ fn an_error_that_is_too_large_to_be_kept_stops_its_stream_too() {
     assert!(sessions.remember(txn, progress, limits, slot, 1, error).unwrap());
     txn.merge(|_, _| ());
     let next = sessions.check(txn, progress, limits, &attempt("k/1", "k/0")).unwrap();
-    assert!(matches!(next, Verdict::Refused(Refusal::OutOfTurn)), "{next:?}");
+    assert!(matches!(next, KeyLookup::Refused(Refusal::OutOfTurn)), "{next:?}");
 }
