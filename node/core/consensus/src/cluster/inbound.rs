@@ -59,6 +59,7 @@ impl Cluster {
         inbound: Streaming<pb::AppendRequest>,
     ) -> Result<BoxStream<'static, Result<pb::AppendResponse, Status>>, Status> {
         self.open_term()?;
+
         let (cluster, open) = (self.clone(), self.streams.open(from));
         let requests = tokio_stream::StreamExt::map_while(inbound, move |message| {
             // Dropped with this closure, when Raft has taken the last request.
@@ -71,6 +72,7 @@ impl Cluster {
                 .inspect_err(|error| tracing::debug!(%from, %error, "an append is refused"));
             checked.is_ok().then_some(request)
         });
+
         let backlog = self.log.backlog().clone();
         let requests = requests.then(move |request| {
             let backlog = (!request.entries.is_empty()).then(|| backlog.clone());
@@ -81,11 +83,13 @@ impl Cluster {
                 request
             }
         });
+
         let answers = self.raft.stream_append(requests).inspect(|answer| {
             if let Ok(Ok(Some(last))) = answer {
                 Event::Acknowledged(last.pb()).note();
             }
         });
+
         // Raft answers heartbeats without the disk. A leader must not count on one that hangs.
         let log = self.log.clone();
         let answers = answers.then(move |answer| {
@@ -192,11 +196,13 @@ impl Cluster {
             last_membership: header.membership.unwrap_or_default().raft().map_err(malformed)?,
         };
         check(self.open_term()?, from, &vote, meta.last_log_id).map_err(malformed)?;
+
         Mark::SnapshotReceived.note();
         tracing::info!(%from, snapshot = %meta, "receiving a snapshot");
         let received = receive(inbound).await.inspect_err(|status| {
             tracing::warn!(%from, why = why_broken(status), "the snapshot broke off");
         });
+
         let snapshot = SnapshotData::Incoming(Box::new(received?));
         let snapshot = SnapshotOf::<TypeConfig, SnapshotData> { meta, snapshot };
         let response =

@@ -136,6 +136,7 @@ impl Writer {
             self.queue.recv_timeout(self.log.0.options.seal_after)
         };
         let is_open = !matches!(next, Err(RecvTimeoutError::Disconnected));
+
         let (result, waiting) = match next {
             Ok(mut batch) => {
                 self.queue.try_iter().for_each(|more| batch.append(more));
@@ -148,10 +149,12 @@ impl Writer {
             // Writes the commit index, if it has changed.
             Err(_) => (self.write(&mut Batch::default()).and_then(|()| self.seal()), Vec::new()),
         };
+
         let result = result.map_err(Arc::new);
         if let Err(error) = &result {
             self.log.poison(error.clone());
         }
+
         // In reverse order: for openraft, a flushed append includes all earlier ones, so the first
         // callback wakes it for the whole batch.
         for flushed in waiting.into_iter().rev() {
@@ -170,10 +173,12 @@ impl Writer {
         if batch.records.is_empty() {
             return Ok(());
         }
+
         self.write_records(batch, |writer| writer.write_receipt(true))?;
         debug_assert_eq!(self.tail.synced, self.tail.end, "a batch is durable before its receipt");
         self.write_receipt(false)?;
         self.retire()?;
+
         if self.tail.end > self.tail.segment.file_bytes / 2 {
             self.allocator.prepare(self.tail.segment.number + 1);
         }
@@ -283,10 +288,12 @@ impl Writer {
         let mut segment = self.allocator.take(self.tail.segment.number + 1)?;
         assert_eq!(segment.number, self.tail.segment.number + 1, "a gap would look like a loss");
         self.log.metrics().segments_begun.inc();
+
         let needed = (record::HEADER_BYTES_MAX + size + FRAME_BYTES) as u64;
         if needed > segment.file_bytes {
             segment.grow(needed)?;
         }
+
         // `synced` and not `end`: an unsynced seal may get lost.
         let header = self.state.header(segment.file_bytes, self.tail.synced);
         self.tail = Tail { segment: Arc::new(segment), end: 0, synced: 0 };

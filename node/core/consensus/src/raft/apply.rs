@@ -89,6 +89,7 @@ impl Applier {
         ));
         let (jobs, mut queue) = mpsc::channel(QUEUE);
         let meter = ApplyMeter::default();
+
         let (checkpoints, writes) = blocking::channel::<Write>();
         let guard = fatal.guard("checkpoint");
         let write = move || {
@@ -97,6 +98,7 @@ impl Applier {
         };
         let spawned = thread::Builder::new().name("checkpoint".into()).spawn(write);
         spawned.expect("a thread can be started");
+
         let mut thread = ApplyThread {
             state_machine,
             log: log.clone(),
@@ -106,6 +108,7 @@ impl Applier {
             meter: meter.clone(),
             replies: Deliver::start(&fatal),
         };
+
         let run = move || {
             let _guard = fatal.guard("apply");
             match thread.run(&mut queue) {
@@ -201,6 +204,7 @@ impl Applier {
             });
             // If the thread for checkpoints has ended, the next call returns an error.
             let _ = written.await?.await;
+
             let snapshot = self.run(move |thread| {
                 thread.end_checkpoint()?;
                 let is_durable = thread.state_machine.durable() >= applied;
@@ -346,8 +350,10 @@ impl ApplyThread {
         if !cfg!(test) {
             self.assert_memberships(&batch);
         }
+
         let entries: Vec<_> = batch.iter().map(|(entry, _)| entry.pb()).collect();
         entries.iter().for_each(|entry| Event::Applies(entry).note());
+
         let mut next = 0;
         while next < entries.len() {
             next += self.apply_batch(&entries[next..], &mut batch[next..])?;
@@ -382,12 +388,14 @@ impl ApplyThread {
         let watch = Stopwatch::start();
         let mut entry_watch = watch;
         let mut replies = Group::new(replies, Instant::now());
+
         let applied = state_machine.apply(entries, &mut |at, reply| {
             let span = entry_watch.lap();
             let timing = Timing { applied: Some(span), ..reply.timing };
             let (entry, responder) = &mut batch[at];
             debug_assert!(reply.index <= entry.log_id.index, "no reply is of a later entry");
             meter.applied.store(entry.log_id.index, Ordering::Relaxed);
+
             if let Some(responder) = responder.take() {
                 reply.effects.iter().for_each(|event| traces.handled(event));
                 replies.add(move || responder.send(Reply { timing, ..reply }));
@@ -395,6 +403,7 @@ impl ApplyThread {
                 // On the leader, the proposer makes these spans.
                 traces.applied(parent, log.metrics().flush_of(entry.log_id.index), timing);
             }
+
             if at + 1 == entries.len() {
                 // Before the batch is published, which takes time.
                 replies.send();
@@ -402,6 +411,7 @@ impl ApplyThread {
                 replies.send_if_due(span.to);
             }
         })?;
+
         debug_assert!((1..=entries.len()).contains(&applied), "each batch makes progress");
         meter.batch.took(watch.stop().elapsed());
         Ok(applied)

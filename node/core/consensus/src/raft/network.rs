@@ -251,6 +251,7 @@ impl Link {
         let sent_at = Arc::new(Mutex::new(VecDeque::new()));
         let sending = Arc::clone(&sent_at);
         let delay = Arc::clone(&self.commit_delay);
+
         // The request ends when its connection is outdated. Then the peer ends the stream, and
         // openraft starts the next one on a new connection.
         let input = stream::unfold(input.fuse(), move |input| next_append(input, delay.clone()))
@@ -263,11 +264,13 @@ impl Link {
                 request
             }
         });
+
         let network = self.network.clone();
         let outbound = requests.map(move |request| {
             sending.lock().push_back(Instant::now());
             network.outgoing(&request)
         });
+
         let inbound = self.call(self.purpose, APPEND_TIMEOUT, outbound, PeerClient::append).await?;
         let answers = inbound.map(move |response| {
             let sent = sent_at.lock().pop_front();
@@ -325,6 +328,7 @@ impl NetStreamAppend<TypeConfig> for Link {
             if self.purpose == Purpose::Replication {
                 return self.replicate(input).await;
             }
+
             let request = input.next().await.filter(|_| !self.network.pause.is_on());
             let Some(request) = request else { return Ok(stream::empty().boxed()) };
             let result =
@@ -365,11 +369,13 @@ impl NetVote<TypeConfig> for Link {
             Mark::ElectionPostponed.note();
             return Err(Unreachable::from_string("the last sync was slow").into());
         }
+
         let asked_at = Instant::now();
         let response = self
             .call(Purpose::Heartbeat, option.hard_ttl(), request.pb(), PeerClient::pre_vote)
             .await?;
         let response = vote_response(response, &request.vote)?;
+
         if response.vote_granted
             && let Some(end) = self.network.head_start.end(asked_at.elapsed())
         {

@@ -64,15 +64,18 @@ impl StateMachine {
         if entries.is_empty() {
             return Ok(0);
         }
+
         self.throttle()?;
         self.begin_change()?;
         self.feed.begin();
         let mut applied = 0;
+
         let reader = self.reader();
         let mut taps = reader.shared.taps.lock();
         if taps.wants_keys() {
             self.feed.written = Some(BTreeSet::new());
         }
+
         let mut scouts = reader.shared.scouts.commands.window(entries);
         for (position, entry) in entries.iter().enumerate() {
             scouts.advance(|later| reader.scout_of(later));
@@ -88,11 +91,13 @@ impl StateMachine {
                 break;
             }
         }
+
         debug_assert!(self.digests.is_empty(), "the batch has ended with unpublished entries");
         if let Some(written) = self.feed.written.take_if(|_| taps.wants_keys()) {
             taps.feed_keys(&written);
         }
         drop(taps);
+
         self.end_change();
         self.hurry_if_nearly_full();
         self.sessions.expiring.read_ahead(&reader, self.view.progress.forgotten_before_ms);
@@ -155,6 +160,7 @@ impl StateMachine {
         use pb::command::Kind;
         let malformed =
             |why: &dyn std::fmt::Display| HostFault(format!("entry {index} is malformed: {why}"));
+
         // Shares the entry's memory: a request may have a megabyte.
         let command = pb::Command::decode(command.clone()).map_err(|error| malformed(&error))?;
         if !(1..=APPLY_VERSION).contains(&command.apply_version) {
@@ -169,12 +175,14 @@ impl StateMachine {
                 "entry {index} is of a kind that this balsa does not know; upgrade this node"
             ))
         })?;
+
         self.use_version(command.apply_version, &command.random, fold)?;
         self.begin_budget(command.budget_bytes);
         self.advance_time(command.time_ms, command.clock_ms, &kind, fold)?;
         let context = <[u8; 32]>::try_from(&command.random[..])
             .map(|random| self.view.context(index, random))
             .map_err(|_| malformed(&"it needs 32 random bytes"));
+
         match kind {
             Kind::Call(call) => self.apply_call(index, &call, Some(context?), true, fold),
             Kind::BoundedCall(call) => self.apply_call(index, &call, Some(context?), false, fold),
@@ -285,6 +293,7 @@ impl StateMachine {
         if self.view.progress.failed_streams.contains(&stream) {
             return Ok(Reply::refused(Refusal::OutOfTurn, None));
         }
+
         let reply = self.attempt_call(index, call, context, may_grow, fold)?;
         let outcome = pb::Outcome::decode(reply.outcome.clone()).expect("it was encoded here");
         if !matches!(outcome.kind, Some(pb::outcome::Kind::Ok(_))) {
@@ -319,6 +328,7 @@ impl StateMachine {
         if !self.view.admits(caller, method) {
             return Ok(Reply::refused(Refusal::NotAllowed, None));
         }
+
         let has_sequences = self.view.progress.has(Feature::Sequences);
         let verdict = match SequenceKey::parse(&call.key).filter(|_| has_sequences) {
             // The real state has decided that the call runs. A fork on disk lacks keys and sequences.
@@ -344,18 +354,21 @@ impl StateMachine {
             Some(KeyLookup::Replay(row)) => return Ok(replay(row)),
             Some(KeyLookup::Refused(refusal)) => return Ok(Reply::refused(refusal, None)),
         };
+
         // An expired session that is replaced was deleted. That stays, also if the call fails.
         self.merge(fold)?;
         let Some(context) = context else {
             let skipped = &Outcome::Trap(TrapClass::Skipped);
             return self.remember(slot, index, skipped.into(), None);
         };
+
         if self.view.is_backfilling(name) {
             return Ok(Reply::refused(Refusal::Backfilling, None));
         }
         if active.module.misses_any(&call.metadata) {
             return Ok(Reply::refused(Refusal::LacksMetadata, None));
         }
+
         let limits = self.view.limits_of(active);
         let progress = &self.view.progress;
         let cause = match &slot {
@@ -374,11 +387,13 @@ impl StateMachine {
         let (ran_before, traceparent) = (ran_at.is_some(), &call.traceparent);
         let (method, answered) = (&method.path, None);
         let job = Job { name, active, method, may_grow, ran_before, traceparent, answered };
+
         debug_assert!(!self.txn.has_written(), "a failed call would undo writes of the host");
         let result = self.execute(job, run)?;
         if let Some(observe) = &self.feed.call_observer {
             observe(call, &active.module, &self.txn);
         }
+
         let timing = result.timing();
         let reply = match result.outcome {
             // Its key is not used up, so that a retry runs again.
@@ -419,20 +434,24 @@ impl StateMachine {
         if module.takes_alarms() && self.view.progress.has(Feature::Tasks) {
             call.situation.alarm_ms = Some(self.view.alarm_ms(&self.txn, name)?);
         }
+
         let mut state = self.txn.lend(name);
         state.trail = footprints::trail_for(&self.view.progress, module, &call);
         let Call { export, is_batch, .. } = call;
         let mut result = module.call(call, state)?;
+
         let call = guest_log::Call { module: name, method, index, time_ms, is_replicated: true };
         // A batch is logged only once its writes are sure to stay.
         if !is_batch {
             self.view.guest_log.finished(call, &result);
         }
+
         self.txn.take_back(&mut *result.state);
         if !matches!(result.outcome, Outcome::Ok(_)) {
             self.txn.roll_back();
             return Ok(result);
         }
+
         if let Some(time_ms) = result.written.alarm {
             self.view.set_alarm(&mut self.txn, name, time_ms)?;
         }
@@ -470,6 +489,7 @@ impl StateMachine {
         if is_kept {
             return Ok(reply);
         }
+
         self.txn.roll_back();
         let is_small = reply.outcome.len() <= SMALL_REPLY_BYTES;
         let refusal = if is_small { Refusal::KeysFull } else { Refusal::ReplyTooLarge };

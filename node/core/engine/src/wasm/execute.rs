@@ -38,6 +38,7 @@ impl Module {
         call.situation.has_seeds = call.context.has_seeds
             && call.situation.alarm_ms.is_some()
             && (self.sends() || self.invokes());
+
         match call.export {
             Export::Init if !self.has_init() => Ok(CallResult::new(state)),
             Export::Migrate if !self.has_migrate() => Ok(CallResult::new(state)),
@@ -82,6 +83,7 @@ impl Module {
             let result = CallResult::new(state);
             return Ok(CallResult { outcome: why.outcome(), interrupted: Some(why), ..result });
         };
+
         let watch = Stopwatch::start();
         let (mut store, mut entry) = match slot.idle.take().filter(|idle| idle.fits(&call)) {
             Some(idle) => {
@@ -92,6 +94,7 @@ impl Module {
         };
         let returned = self.enter(&mut store, &mut entry);
         let took = watch.stop();
+
         let memory = store.data().instance.map(|(_, memory)| memory.data_size(&store));
         let refuelled = store.data().refuelled;
         let left = store.data().guest.map_or(fuel, |(counter, _)| counter.left(&mut store));
@@ -101,6 +104,7 @@ impl Module {
             "a call has more memory than its limit"
         );
         let fuel_used = fuel + refuelled - left;
+
         if let Export::Call(method) = export
             && self.is_measured(&store.data().call)
         {
@@ -111,6 +115,7 @@ impl Module {
                 meter.time.took(took.elapsed());
             }
         }
+
         let ended = match returned {
             Ok(code) => store.data_mut().returned(code).map_err(|error| (error, None)),
             Err(error) => {
@@ -120,6 +125,7 @@ impl Module {
                 Err((stopped, is_trap.then(|| self.backtrace(&store, &error)).flatten()))
             }
         };
+
         let mut run = match entry.filter(|_| keeps_instance && self.compiled.symbols.is_none()) {
             Some(entry) => {
                 let run = std::mem::replace(store.data_mut(), Run::none());
@@ -132,6 +138,7 @@ impl Module {
             matches!(run.call.access, Access::Write { .. }) || run.written.count == 0,
             "a query has written"
         );
+
         let panic = run.logs.panic.clone();
         let (outcome, interrupted, trap_detail) = match ended {
             Ok(outcome) => (outcome, None, None),
@@ -153,6 +160,7 @@ impl Module {
                 (Outcome::Trap(class), None, Some(describe([first, second, backtrace])))
             }
         };
+
         let goes_on = matches!(outcome, Outcome::Ok(_))
             && (!run.waits.ranges.is_empty() || run.waits.until_ms.is_some());
         // Fuel does not limit a stream that gets more, and a trap is logged in any case.
@@ -215,6 +223,7 @@ impl Module {
             HostError::Trap { class, detail } if class.is_limit() => format!("{class}: {detail}"),
             stopped => stopped.to_string(),
         };
+
         let why = format!(
             "the module cannot start: {why}; constructors and `_initialize` must do without input \
              and state, and be quick"
@@ -241,11 +250,13 @@ impl Module {
             let sampler = Sampler::new(store, instance, symbols.clone());
             store.data_mut().sampler = Some(Box::new(sampler));
         }
+
         let left = store.data().call.fuel.saturating_sub(self.compiled.instance_fuel);
         entry.fuel.set(&mut *store, left);
         if left == 0 && self.compiled.instance_fuel > 0 {
             return Err(Trap::OutOfFuel.into());
         }
+
         if let Some(start) = instance.get_func(&mut *store, fuel::START) {
             start.call(&mut *store, &[], &mut [])?;
         }
@@ -276,10 +287,12 @@ impl Module {
         run.begun = true;
         let (export, input_len) = (run.call.export, run.call.input.len());
         let input_len = u32::try_from(input_len).expect("requests are bounded far below 4 GiB");
+
         let (instance, slots) = (entry.instance, run.call.stack_slots);
         if slots > stack::SLOTS {
             stack::counter(&mut *store, instance).set(&mut *store, slots.cast_signed().into())?;
         }
+
         match export {
             Export::Call(method) => entry.call.call(store, (method, input_len)),
             Export::Init | Export::Alarm | Export::Configure | Export::Check => {
@@ -315,6 +328,7 @@ impl Module {
         if store.data().guest.is_some_and(|(counter, _)| counter.is_spent(&mut *store)) {
             return HostError::trap(TrapClass::OutOfFuel, store.data().call.fuel_limit());
         }
+
         // What overflows in a start function is `Unreachable`, everywhere.
         let stack_spent = store.data().instance.is_some_and(|(instance, _)| {
             stack::counter(&mut *store, instance).get(&mut *store).i32() == Some(stack::SPENT)
@@ -322,6 +336,7 @@ impl Module {
         let instance = store.data().instance;
         let is_below_stack =
             instance.is_some_and(|(it, _)| stack::is_below_memory(&mut *store, it));
+
         let run = store.data();
         match outcome::stopped(error, run.denied.as_deref(), stack_spent) {
             HostError::Trap { class: TrapClass::OutOfFuel, .. } => {

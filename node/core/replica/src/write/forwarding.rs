@@ -103,6 +103,7 @@ async fn run(
         }
     });
     let requests = tokio_stream::StreamExt::map_while(requests, |request| request);
+
     let request = peers.addressed(leader, requests);
     let rpc = PeerClient::forward;
     let answers = peers.send(&addr, Purpose::Forward, COMMAND_TIMEOUT, request, rpc).await;
@@ -120,6 +121,7 @@ async fn run(
         },
         Err(error) => error,
     };
+
     let mut sent = sent.lock();
     sent.has_ended = true;
     for (_, waiting) in take(&mut sent.waiting) {

@@ -375,6 +375,7 @@ impl Writes {
         let span = self.traces.begin(command.trace.as_ref(), "propose", SpanKind::Internal);
         let trace = span.as_ref().map(ActiveSpan::parent);
         let reply = self.propose_in_turn(trace, command, deadline).await;
+
         match (span, &reply) {
             (Some(span), Err(error)) => span.failed(error),
             (Some(mut span), Ok(reply)) => {
@@ -442,12 +443,14 @@ impl Writes {
         if !self.knows_the_time() {
             Box::pin(self.learn_time(deadline)).await?;
         }
+
         let watch = Stopwatch::start();
         let passage = if gate::runs_a_module(&kind) { Some(self.gate.pass().await) } else { None };
         let mut command = self.stamp(kind)?;
         command.trace = trace.map(Box::new);
         let mut answered = self.cluster.propose(command).await?;
         drop(passage);
+
         let Ok(answer) = timeout_at(deadline.into(), &mut answered).await else {
             // The entry stays under way, and with it its permits.
             tokio::spawn(async move {
@@ -457,6 +460,7 @@ impl Writes {
             });
             return Err(ServiceError::OutcomeUnknown);
         };
+
         let reply = answer?;
         release(&reply);
         self.meters.proposals.took(watch.stop().elapsed());
@@ -512,6 +516,7 @@ impl Writes {
         let permits = self.admission.accept(command.bytes())?;
         let span = self.traces.begin(command.trace.as_ref(), "forward", SpanKind::Client);
         let trace = span.as_ref().map(ActiveSpan::parent);
+
         let request = peer::ExecuteRequest::from(Execute { trace, ..command.clone() });
         let answer = self.forwarding.send(self.cluster.peers(), (id, addr), request, permits);
         let answer = match timeout_at(deadline.into(), answer).await {
@@ -519,6 +524,7 @@ impl Writes {
             Ok(Err(_)) => Err(tonic::Status::failed_precondition("it was not sent")),
             Err(_) => Err(tonic::Status::deadline_exceeded("no answer")),
         };
+
         let answer = answer.map_err(|status| unanswered(&status)).and_then(answered);
         if let (Some(span), Err(error)) = (span, &answer) {
             span.failed(error);

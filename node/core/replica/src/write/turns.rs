@@ -182,6 +182,7 @@ impl Queue {
             self.flows.retain(|_, flow| flow.is_active());
             self.methods.clear();
         }
+
         self.last_number += 1;
         let (number, window_fuel) = (self.last_number, self.window_fuel());
         let called = self.change(id, |flow, others| {
@@ -194,6 +195,7 @@ impl Queue {
             flow.waiting.insert(number, call);
             Some(called)
         });
+
         self.call_next();
         called
     }
@@ -207,12 +209,14 @@ impl Queue {
                 flow.learn(used.fuel);
             }
         });
+
         if let Some(Used { fuel: Some(fuel), time }) = used {
             self.methods.insert(id.method, fuel);
             self.applied_fuel += fuel;
             self.applied_time += time;
             self.runs += 1;
         }
+
         self.call_next();
     }
 

@@ -209,6 +209,7 @@ pub(crate) async fn serve<L: Listener>(
     let mut checked_all = Instant::now();
     let mut warn_after = Instant::now();
     let mut shutdown = std::pin::pin!(shutdown);
+
     loop {
         tokio::select! {
             () = &mut shutdown => break,
@@ -248,6 +249,7 @@ pub(crate) async fn serve<L: Listener>(
             },
         }
     }
+
     drop(listener);
     port.stopping.cancel();
     let all = async { while tasks.join_next().await.is_some() {} };
@@ -281,6 +283,7 @@ async fn serve_connection<L: Listener, S: Service>(
             return;
         }
     };
+
     // A client with a renewed certificate connects again in time.
     let valid = connection.certificate.as_ref().map(|certificate| {
         let left = certificate.expires.duration_since(SystemTime::now()).unwrap_or_default();
@@ -290,6 +293,7 @@ async fn serve_connection<L: Listener, S: Service>(
     link.connection.get_or_init(|| connection);
     let closing = &link.closing;
     let mut connection = std::pin::pin!(versions::serve(stream, from, &port, &service, &usage));
+
     // Clients that reconnect spread over all nodes, including restarted ones. The jitter keeps them
     // from reconnecting at the same time.
     let old = async {
@@ -301,6 +305,7 @@ async fn serve_connection<L: Listener, S: Service>(
             after(port.age.map(|age| age / 10)).await;
         }
     };
+
     let mut grace = port.grace;
     tokio::select! {
         () = connection.as_mut() => return,
@@ -310,6 +315,7 @@ async fn serve_connection<L: Listener, S: Service>(
         () = outdated.cancelled() => grace = grace.max(TLS_GRACE),
         () = after(valid) => grace = grace.max(TLS_GRACE),
     }
+
     closing.cancel();
     if timeout(grace, connection.as_mut()).await.is_err() {
         tracing::debug!(port = port.name, "a connection is closed with calls on it");
@@ -335,6 +341,7 @@ fn answer<S: Service>(
     call.as_ref().inspect(|call| link.calls.add(call));
     link.use_now();
     link.is_http1.store(is_http1, Ordering::Relaxed);
+
     let mut usage = Arc::clone(usage);
     if let Some(from) = usage.from.filter(|_| request.headers().contains_key(FORWARDED_FOR)) {
         link.is_shared.store(true, Ordering::Relaxed);
@@ -343,6 +350,7 @@ fn answer<S: Service>(
             usage = usage.on_behalf_of(client);
         }
     }
+
     // Boxed, because this future is moved several times, and it is large.
     crate::boxed::boxed(move || async move {
         let mut response = service.answer(request, &usage).await;

@@ -32,6 +32,7 @@ const ITEM_HEADER_BYTES: usize = 8;
 
 pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
     type Calling<'a> = Caller<'a, Run>;
+
     linker.func_wrap(ABI, "context", |mut caller: Calling<'_>, ptr: u32, cap: u32| {
         host(&mut caller, |guest| context(guest, Span::new(ptr, cap)))
     })?;
@@ -51,6 +52,7 @@ pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
     linker.func_wrap(ABI, "config", |mut caller: Calling<'_>, ptr: u32, cap: u32| {
         host(&mut caller, |guest| of_call(guest, |call| &call.config, Span::new(ptr, cap)))
     })?;
+
     linker.func_wrap(
         ABI,
         "count",
@@ -65,6 +67,7 @@ pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
     linker.func_wrap(ABI, "output", |mut caller: Calling<'_>, ptr: u32, len: u32| {
         host(&mut caller, |guest| output(guest, Span::new(ptr, len)))
     })?;
+
     linker.func_wrap(
         ABI,
         "get",
@@ -79,6 +82,7 @@ pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
             host(&mut caller, |guest| result_read(guest, Span::new(ptr, len), off))
         },
     )?;
+
     linker.func_wrap(
         ABI,
         "put",
@@ -91,6 +95,7 @@ pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
     linker.func_wrap(ABI, "delete", |mut caller: Calling<'_>, key: u32, key_len: u32| {
         host(&mut caller, |guest| delete(guest, Span::new(key, key_len)))
     })?;
+
     linker.func_wrap(
         ABI,
         "scan",
@@ -318,6 +323,7 @@ fn scan(guest: &mut Guest<'_>, asked: &Asked, buf: Span) -> Result<i64, HostErro
     guest.meter.charge(cost::SCAN.call + cost::SCAN.byte * range_bytes)?;
     buf.of(guest.memory)?;
     let range = range(guest.memory, asked)?;
+
     let mut page = Page::new(asked);
     if range.end.as_ref().is_none_or(|end| range.start < *end) {
         let (state, meter) = (&mut guest.run.state, &mut guest.meter);
@@ -336,6 +342,7 @@ fn scan(guest: &mut Guest<'_>, asked: &Asked, buf: Span) -> Result<i64, HostErro
             return Err(stop);
         }
     }
+
     // Its bytes were charged row by row.
     deliver(guest, page.finish(), buf, 0)
 }
@@ -345,6 +352,7 @@ fn count(guest: &mut Guest<'_>, start: Span, end: Span, limit: u32) -> Result<u3
     guest.meter.charge(cost::SCAN.call + cost::SCAN.byte * (start.bytes() + end.bytes()))?;
     let flags = if end.len == 0 { NO_END } else { 0 };
     let range = range(guest.memory, &Asked { start, end, flags, limit, budget: 0 })?;
+
     let (mut count, mut paid) = (0, Ok(()));
     if limit > 0 && range.end.as_ref().is_none_or(|end| range.start < *end) {
         guest.run.state.scan(&range, &mut |key, value| {
@@ -422,6 +430,7 @@ impl Page {
             self.more = true;
             return ControlFlow::Break(());
         }
+
         self.count += 1;
         for part in [key, value] {
             let len =

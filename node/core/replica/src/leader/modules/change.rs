@@ -194,6 +194,7 @@ impl Change {
         if !self.modules.term.holds() {
             return Err(ServiceError::NotLeader { leader: None }.into());
         }
+
         let requested = match &self.operator {
             None => self
                 .modules
@@ -205,6 +206,7 @@ impl Change {
         if !requested {
             return Err(Undecided::Withdrawn);
         }
+
         if self.modules.notes.is_superseded(self.number) {
             return Err(Undecided::Cancelled("a later push"));
         }
@@ -237,6 +239,7 @@ impl Change {
             }
             return self.decide(row, module, view, memo).await;
         }
+
         let view = self.modules.applied.view();
         if self.keeps_code {
             // If a push has come first, the next round begins with its code.
@@ -246,6 +249,7 @@ impl Change {
                 .decide(row(&view, &self.spec.name, module.version()), module, view, memo)
                 .await;
         }
+
         let name = Some(&*self.spec.name).filter(|name| !name.is_empty());
         let wasm = self.wasm.clone();
         let load = move |engine: &Engine| Module::load_new(engine, &wasm);
@@ -259,6 +263,7 @@ impl Change {
                 return self.refuse(&row(&view, name, ""), why.to_string()).await;
             }
         };
+
         let row = row(&view, name.unwrap_or(module.name()), module.version());
         self.modules.notes.set_name(self.number, &row.name);
         self.decide(row, module, view, memo).await
@@ -375,15 +380,18 @@ impl Change {
             view.registry().iter().map(|(_, active)| active.generation).collect()
         };
         let checked = generations(view);
+
         let notes = &self.modules.notes;
         self.stage("waiting until its callers and callees fit");
         notes.set_problem(self.number, Some(format!("a change waits, since {why}")));
+
         while generations(self.modules.applied.view()) == checked {
             if let Err(ended) = self.expect_requested() {
                 return ended;
             }
             tokio::time::sleep(INTERVAL).await;
         }
+
         notes.set_problem(self.number, None);
         Undecided::Outdated
     }
@@ -640,12 +648,14 @@ impl Modules {
         if !self.term.holds() {
             return Err(ServiceError::NotLeader { leader: None }.into());
         }
+
         let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         let reply = self.writes.propose(None, kind, deadline).await?;
         self.applied.wait_published(reply.index, deadline).await?;
         if let Some(detail) = &reply.trap_detail {
             tracing::warn!(index = reply.index, "a module was refused: {detail}");
         }
+
         match decode(reply.outcome)? {
             Outcome::Ok(result) => Ok((reply.index, result)),
             Outcome::Refused(refusal) => Err(Undecided::Refused(refusal, reply.index)),

@@ -69,15 +69,19 @@ pub(super) async fn admit<'a, B: Backend>(
 ) -> Result<Admitted<'a, B>, Status> {
     let (http::request::Parts { mut headers, mut extensions, .. }, body) = request.into_parts();
     let Route { method, options, request_metadata, .. } = &*record.route;
+
     let held: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
     let charge = usage.take(Share::Bytes, CALL_BYTES + held)?;
+
     let deadline = message::deadline(&headers, record.started)?;
     options.move_token(&mut headers);
     let metadata = metadata::of_request(request_metadata, &headers)?;
     let sender = senders::caller(options.webhook.as_deref(), extensions.remove())?;
+
     let leaderless = Leaderless(options.without_leader(&headers));
     leaderless.check(&core.backend)?;
     core.backend.rules_hold().map_err(of_error)?;
+
     let is_login = options.login()?.is_some();
     let check = || {
         let policy = core.backend.policy();
@@ -97,6 +101,7 @@ pub(super) async fn admit<'a, B: Backend>(
         }
         Ok::<_, Status>((core.access.shows_traps(&caller, &policy), caller))
     };
+
     let mut checked = check();
     if checked.is_err() {
         Box::pin(core.catch_up(&headers, deadline, usage)).await?;
@@ -111,6 +116,7 @@ pub(super) async fn admit<'a, B: Backend>(
             && logins::are_on(&core.backend.policy());
         if should_log_in { failure(Reason::LoginRequired, refusal.message()) } else { refusal }
     })?;
+
     Ok(Admitted {
         core,
         usage,
@@ -149,6 +155,7 @@ impl<B: Backend> Admitted<'_, B> {
             None => message::key_of_one(&self.headers)?,
         };
         let request = self.request().await?;
+
         Ok(Execute {
             canonical_hash: match key {
                 Some(_) => canonical::hash(&self.record.route, &request).await,

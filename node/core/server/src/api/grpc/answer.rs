@@ -64,6 +64,7 @@ pub(super) fn respond(
         Ok(answer) => answer,
         Err(status) => return record.end(Err(status)),
     };
+
     headers.insert(http::header::CONTENT_TYPE, GRPC);
     if let Some(index) = index {
         let mut index = HeaderValue::from(index);
@@ -74,6 +75,7 @@ pub(super) fn respond(
     if replayed {
         headers.insert("balsa-replayed", HeaderValue::from_static("true"));
     }
+
     let mut response = Response::new(match content {
         Content::Whole(body) => record.end(Ok(body))?,
         Content::Streamed(parts) => frames(Some(record), parts),
@@ -101,6 +103,7 @@ fn frames(record: Option<CallRecord>, parts: Parts) -> Body {
                 Part::End(ended) => break ended,
             }
         };
+
         let ended = if let Some(record) = record { record.end(ended) } else { ended };
         let end = match ended {
             Ok(trailers) => message::success(&trailers),
