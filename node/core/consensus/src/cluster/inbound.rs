@@ -73,6 +73,7 @@ impl Cluster {
             checked.is_ok().then_some(request)
         });
 
+        // Entries wait for room in the log's queue, so that a slow disk slows the leader's stream.
         let backlog = self.log.backlog().clone();
         let requests = requests.then(move |request| {
             let backlog = (!request.entries.is_empty()).then(|| backlog.clone());
@@ -90,7 +91,7 @@ impl Cluster {
             }
         });
 
-        // Raft answers heartbeats without the disk. A leader must not count on one that hangs.
+        // Raft answers heartbeats without the disk. A leader must not count on a disk that hangs.
         let log = self.log.clone();
         let answers = answers.then(move |answer| {
             let log = log.clone();

@@ -186,21 +186,7 @@ impl StateMachine {
         match kind {
             Kind::Call(call) => self.apply_call(index, &call, Some(context?), true, fold),
             Kind::BoundedCall(call) => self.apply_call(index, &call, Some(context?), false, fold),
-            Kind::Skip(skip) => {
-                match pb::Command::decode(skip.command).map(|skipped| skipped.kind) {
-                    Ok(Some(Kind::Call(call) | Kind::BoundedCall(call))) => {
-                        self.apply_call(index, &call, None, true, fold)
-                    }
-                    skipped => {
-                        match skipped {
-                            Ok(Some(Kind::Alarm(alarm))) => self.skip_alarm(&alarm.module),
-                            Ok(Some(other)) => self.skip_effects(other, fold)?,
-                            _ => {}
-                        }
-                        Ok(Reply::with(&Outcome::Trap(TrapClass::Skipped)))
-                    }
-                }
-            }
+            Kind::Skip(skip) => self.apply_skip(index, skip.command, fold),
             Kind::Alarm(alarm) => self.apply_alarm(&alarm, context?, fold),
             Kind::Answers(answers) => self.apply_answers(answers, Some(context?), fold),
             Kind::ChangeEffects(change) => self.apply_change_effects(&change, Some(context?), fold),
@@ -217,6 +203,25 @@ impl StateMachine {
             Kind::SetLimits(set) => Ok(self.apply_limits(set)),
             Kind::SetPolicy(set) => Ok(self.apply_policy(set.policy.unwrap_or_default())),
         }
+    }
+
+    /// Ends the encoded command `skipped` as a trap, without running its module.
+    fn apply_skip(
+        &mut self,
+        index: u64,
+        skipped: Bytes,
+        fold: &mut Fold,
+    ) -> Result<Reply, HostFault> {
+        use pb::command::Kind;
+        match pb::Command::decode(skipped).ok().and_then(|command| command.kind) {
+            Some(Kind::Call(call) | Kind::BoundedCall(call)) => {
+                return self.apply_call(index, &call, None, true, fold);
+            }
+            Some(Kind::Alarm(alarm)) => self.skip_alarm(&alarm.module),
+            Some(other) => self.skip_effects(other, fold)?,
+            None => {}
+        }
+        Ok(Reply::with(&Outcome::Trap(TrapClass::Skipped)))
     }
 
     /// Notes the apply version of an entry, and prepares the state if that version is new.
@@ -330,7 +335,7 @@ impl StateMachine {
         }
 
         let has_sequences = self.view.progress.has(Feature::Sequences);
-        let verdict = match SequenceKey::parse(&call.key).filter(|_| has_sequences) {
+        let lookup = match SequenceKey::parse(&call.key).filter(|_| has_sequences) {
             // The real state has decided that the call runs. A fork on disk lacks keys and sequences.
             _ if self.is_fork() => None,
             Some(SequenceKey { id, place: None }) => return self.open_sequence(index, caller, id),
@@ -340,7 +345,7 @@ impl StateMachine {
             None if call.key.is_empty() => None,
             None => Some(self.check_plain_key(name, call, &call.key)?),
         };
-        let (slot, ran_at) = match verdict {
+        let (slot, ran_at) = match lookup {
             None => (None, None),
             Some(KeyLookup::New(slot)) => {
                 let slot = slot.received_at(call.received_ms);
@@ -384,9 +389,15 @@ impl StateMachine {
             metadata: call.metadata.clone(),
             ..Call::new(method, call.request.clone(), context, &limits)
         };
-        let (ran_before, traceparent) = (ran_at.is_some(), &call.traceparent);
-        let (method, answered) = (&method.path, None);
-        let job = Job { name, active, method, may_grow, ran_before, traceparent, answered };
+        let job = Job {
+            name,
+            active,
+            method: &method.path,
+            may_grow,
+            ran_before: ran_at.is_some(),
+            traceparent: &call.traceparent,
+            answered: None,
+        };
 
         debug_assert!(!self.txn.has_written(), "a failed call would undo writes of the host");
         let result = self.execute(job, run)?;
@@ -396,12 +407,12 @@ impl StateMachine {
 
         let timing = result.timing();
         let reply = match result.outcome {
-            // Its key is not used up, so that a retry runs again.
+            // The command's key is not used up, so that a retry runs again.
             Outcome::Refused(refusal) => Reply::refused(refusal, result.trap_detail),
             _ => {
                 let outcome = pb::Outcome { metadata: result.metadata, ..(&result.outcome).into() };
                 let reply = self.remember(slot, index, outcome, result.trap_detail)?;
-                // It ran again only for its reply, and keeps its place in the order of its stream.
+                // A command that ran again only for its reply keeps its place in its stream.
                 let keeps_place = call.turn.is_some() && matches!(result.outcome, Outcome::Ok(_));
                 Reply { index: ran_at.filter(|_| keeps_place).unwrap_or(0), ..reply }
             }

@@ -140,26 +140,7 @@ impl Module {
         );
 
         let panic = run.logs.panic.clone();
-        let (outcome, interrupted, trap_detail) = match ended {
-            Ok(outcome) => (outcome, None, None),
-            Err((HostError::Fault(fault), _)) => return Err(fault),
-            Err((HostError::Interrupted(why), _)) => (why.outcome(), Some(why), None),
-            Err((HostError::Refused(refusal, why), _)) => {
-                let _ = run.flush();
-                (Outcome::Refused(refusal), None, Some(why))
-            }
-            Err((HostError::Trap { class, detail }, backtrace)) => {
-                // The stream's last message was made before the trap. Its client may be gone.
-                let _ = run.flush();
-                // The text of a callee's trap begins with its panic.
-                let panic = run.logs.panic.take().filter(|panic| !detail.starts_with(panic));
-                let detail = Some(detail);
-                // Of a limit, clients get the first line.
-                let [first, second] =
-                    if class.is_limit() { [detail, panic] } else { [panic, detail] };
-                (Outcome::Trap(class), None, Some(describe([first, second, backtrace])))
-            }
-        };
+        let Ending { outcome, interrupted, trap_detail } = Ending::of(ended, &mut run)?;
 
         let goes_on = matches!(outcome, Outcome::Ok(_))
             && (!run.waits.ranges.is_empty() || run.waits.until_ms.is_some());
@@ -335,7 +316,7 @@ impl Module {
         });
         let instance = store.data().instance;
         let is_below_stack =
-            instance.is_some_and(|(it, _)| stack::is_below_memory(&mut *store, it));
+            instance.is_some_and(|(instance, _)| stack::is_below_memory(&mut *store, instance));
 
         let run = store.data();
         match outcome::stopped(error, run.denied.as_deref(), stack_spent) {
@@ -359,6 +340,51 @@ impl Module {
                 HostError::trap(class, format!("{detail}: {cause}"))
             }
             stopped => stopped,
+        }
+    }
+}
+
+/// How a call has ended, as its caller learns it.
+struct Ending {
+    outcome: Outcome,
+    interrupted: Option<Interrupted>,
+    trap_detail: Option<String>,
+}
+
+impl Ending {
+    /// `ended` has the module's outcome, or else what has stopped the module, with its backtrace.
+    fn of(
+        ended: Result<Outcome, (HostError, Option<String>)>,
+        run: &mut Run,
+    ) -> Result<Self, HostFault> {
+        let (error, backtrace) = match ended {
+            Ok(outcome) => return Ok(Self { outcome, interrupted: None, trap_detail: None }),
+            Err(stopped) => stopped,
+        };
+
+        match error {
+            HostError::Fault(fault) => Err(fault),
+            HostError::Interrupted(why) => {
+                Ok(Self { outcome: why.outcome(), interrupted: Some(why), trap_detail: None })
+            }
+            HostError::Refused(refusal, why) => {
+                let _ = run.flush();
+                let outcome = Outcome::Refused(refusal);
+                Ok(Self { outcome, interrupted: None, trap_detail: Some(why) })
+            }
+            HostError::Trap { class, detail } => {
+                // The stream's last message was made before the trap. Its client may be gone.
+                let _ = run.flush();
+
+                // The text of a callee's trap begins with its panic.
+                let panic = run.logs.panic.take().filter(|panic| !detail.starts_with(panic));
+                let detail = Some(detail);
+                // Of a limit, clients get the first line.
+                let [first, second] =
+                    if class.is_limit() { [detail, panic] } else { [panic, detail] };
+                let trap_detail = Some(describe([first, second, backtrace]));
+                Ok(Self { outcome: Outcome::Trap(class), interrupted: None, trap_detail })
+            }
         }
     }
 }

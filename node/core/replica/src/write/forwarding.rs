@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::Status;
+use tonic::{Status, Streaming};
 
 use crate::write::COMMAND_TIMEOUT;
 
@@ -108,17 +108,7 @@ async fn run(
     let rpc = PeerClient::forward;
     let answers = peers.send(&addr, Purpose::Forward, COMMAND_TIMEOUT, request, rpc).await;
     let error = match answers {
-        Ok(mut answers) => loop {
-            match answers.message().await {
-                Ok(Some(answer)) => {
-                    if let Some(waiting) = sent.lock().waiting.remove(&answer.number) {
-                        let _ = waiting.answer.send(Ok(answer));
-                    }
-                }
-                Ok(None) => break Status::unavailable("the leader has ended the stream"),
-                Err(error) => break error,
-            }
-        },
+        Ok(answers) => pass_on(answers, &sent).await,
         Err(error) => error,
     };
 
@@ -126,6 +116,21 @@ async fn run(
     sent.has_ended = true;
     for (_, waiting) in take(&mut sent.waiting) {
         let _ = waiting.answer.send(Err(error.clone()));
+    }
+}
+
+/// Passes each answer to the command that waits for it. Returns why the stream has ended.
+async fn pass_on(mut answers: Streaming<ExecuteResponse>, sent: &Mutex<Sent>) -> Status {
+    loop {
+        match answers.message().await {
+            Ok(Some(answer)) => {
+                if let Some(waiting) = sent.lock().waiting.remove(&answer.number) {
+                    let _ = waiting.answer.send(Ok(answer));
+                }
+            }
+            Ok(None) => return Status::unavailable("the leader has ended the stream"),
+            Err(error) => return error,
+        }
     }
 }
 

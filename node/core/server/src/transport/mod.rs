@@ -40,7 +40,7 @@ use balsa_engine::platform;
 use balsa_tls::Identity;
 use http::header::CONNECTION;
 use http::request::Parts;
-use http::{HeaderValue, Request, Response, Version};
+use http::{HeaderMap, HeaderValue, Request, Response, Version};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
@@ -225,7 +225,7 @@ pub(crate) async fn serve<L: Listener>(
                 }
                 checks.reset();
             }
-            // One that has made room keeps its descriptor until its thread has closed it.
+            // A connection that has made room keeps its descriptor until its thread has closed it.
             accepted = listener.accept(), if tasks.len() <= port.connections_max => match accepted {
                 Ok((stream, from)) if let Some(link) = open.add(from, &port) => {
                     let serving = serve_connection::<L, _>(
@@ -285,7 +285,7 @@ async fn serve_connection<L: Listener, S: Service>(
     };
 
     // A client with a renewed certificate connects again in time.
-    let valid = connection.certificate.as_ref().map(|certificate| {
+    let valid_for = connection.certificate.as_ref().map(|certificate| {
         let left = certificate.expires.duration_since(SystemTime::now()).unwrap_or_default();
         left.checked_sub(TLS_GRACE).unwrap_or(left)
     });
@@ -294,26 +294,14 @@ async fn serve_connection<L: Listener, S: Service>(
     let closing = &link.closing;
     let mut connection = std::pin::pin!(versions::serve(stream, from, &port, &service, &usage));
 
-    // Clients that reconnect spread over all nodes, including restarted ones. The jitter keeps them
-    // from reconnecting at the same time.
-    let old = async {
-        after(port.age.map(|age| age.mul_f64(rand::random_range(0.9..=1.1)))).await;
-        link.is_old.store(true, Ordering::Relaxed);
-        // HTTP/1.1 has no GOAWAY. Only a response can announce the end.
-        let ends_by_itself = || port.expects_proxies && link.is_http1.load(Ordering::Relaxed);
-        while if link.has_streams() { port.spares_streams } else { ends_by_itself() } {
-            after(port.age.map(|age| age / 10)).await;
-        }
-    };
-
     let mut grace = port.grace;
     tokio::select! {
         () = connection.as_mut() => return,
         () = port.stopping.cancelled() => {}
-        () = old => {}
+        () = old_age(&port, &link) => {}
         () = closing.cancelled() => {}
         () = outdated.cancelled() => grace = grace.max(TLS_GRACE),
-        () = after(valid) => grace = grace.max(TLS_GRACE),
+        () = after(valid_for) => grace = grace.max(TLS_GRACE),
     }
 
     closing.cancel();
@@ -338,18 +326,13 @@ fn answer<S: Service>(
     let is_http1 = head.version < Version::HTTP_2;
     let request = Request::from_parts(head, Incoming(Arc::clone(&call)));
     let call = Some(call).filter(|_| port.expects_proxies && !is_http1);
-    call.as_ref().inspect(|call| link.calls.add(call));
+    if let Some(call) = &call {
+        link.calls.add(call);
+    }
     link.use_now();
     link.is_http1.store(is_http1, Ordering::Relaxed);
 
-    let mut usage = Arc::clone(usage);
-    if let Some(from) = usage.from.filter(|_| request.headers().contains_key(FORWARDED_FOR)) {
-        link.is_shared.store(true, Ordering::Relaxed);
-        let client = port.trusted.client(from, request.headers());
-        if client != from {
-            usage = usage.on_behalf_of(client);
-        }
-    }
+    let usage = usage_of_client(usage, request.headers(), port);
 
     // Boxed, because this future is moved several times, and it is large.
     crate::boxed::boxed(move || async move {
@@ -359,6 +342,33 @@ fn answer<S: Service>(
         }
         response.map(|body| Outgoing::new(body, call))
     })
+}
+
+/// The usage that a request counts in: that of its connection, unless a trusted proxy has named
+/// another client.
+fn usage_of_client(usage: &Arc<Usage>, headers: &HeaderMap, port: &Port) -> Arc<Usage> {
+    let Some(from) = usage.from.filter(|_| headers.contains_key(FORWARDED_FOR)) else {
+        return Arc::clone(usage);
+    };
+
+    usage.link.is_shared.store(true, Ordering::Relaxed);
+    let client = port.trusted.client(from, headers);
+    if client == from { Arc::clone(usage) } else { usage.on_behalf_of(client) }
+}
+
+/// Completes when a connection should end because of its age. Clients that reconnect spread over
+/// all nodes, including restarted ones.
+async fn old_age(port: &Port, link: &Link) {
+    // The jitter keeps clients from reconnecting at the same time.
+    after(port.age.map(|age| age.mul_f64(rand::random_range(0.9..=1.1)))).await;
+    link.is_old.store(true, Ordering::Relaxed);
+
+    // HTTP/1.1 has no GOAWAY. Only a response can announce the end.
+    let ends_by_itself = || port.expects_proxies && link.is_http1.load(Ordering::Relaxed);
+    let is_spared = || if link.has_streams() { port.spares_streams } else { ends_by_itself() };
+    while is_spared() {
+        after(port.age.map(|age| age / 10)).await;
+    }
 }
 
 /// Completes after this time, or never.

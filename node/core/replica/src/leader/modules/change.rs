@@ -231,7 +231,9 @@ impl Change {
 
     async fn attempt(&self, memo: &mut Memo) -> Result<pb::Activation, Undecided> {
         self.stage("checking");
-        if let Some(rollback) = self.operator.as_ref().and_then(|it| it.rollback.as_ref()) {
+        if let Some(rollback) =
+            self.operator.as_ref().and_then(|operator| operator.rollback.as_ref())
+        {
             let (module, view) = self.modules.checks.load_previous(rollback).await?;
             let mut row = row(&view, &rollback.name, module.version());
             if let Some(config) = view.rollback_config(&module) {
@@ -243,11 +245,11 @@ impl Change {
         let view = self.modules.applied.view();
         if self.keeps_code {
             // If a push has come first, the next round begins with its code.
-            let active = view.registry().get(&self.spec.name).map(|it| it.module.clone());
-            let module = active.filter(|it| it.hash() == self.hash).ok_or(Undecided::Withdrawn)?;
-            return self
-                .decide(row(&view, &self.spec.name, module.version()), module, view, memo)
-                .await;
+            let active = view.registry().get(&self.spec.name).map(|active| active.module.clone());
+            let unchanged = active.filter(|module| module.hash() == self.hash);
+            let module = unchanged.ok_or(Undecided::Withdrawn)?;
+            let row = row(&view, &self.spec.name, module.version());
+            return self.decide(row, module, view, memo).await;
         }
 
         let name = Some(&*self.spec.name).filter(|name| !name.is_empty());

@@ -42,7 +42,7 @@ pub(super) struct Admitted<'a, B> {
     /// What the module gets of the headers.
     metadata: String,
     caller: Credential,
-    /// Whether it gets the text of a trap.
+    /// Whether the caller gets the text of a trap.
     pub(super) shows_traps: bool,
     pub(super) leaderless: Leaderless,
     /// Whether its request has [`WantsMarks`].
@@ -70,8 +70,9 @@ pub(super) async fn admit<'a, B: Backend>(
     let (http::request::Parts { mut headers, mut extensions, .. }, body) = request.into_parts();
     let Route { method, options, request_metadata, .. } = &*record.route;
 
-    let held: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
-    let charge = usage.take(Share::Bytes, CALL_BYTES + held)?;
+    let header_bytes: usize =
+        headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    let charge = usage.take(Share::Bytes, CALL_BYTES + header_bytes)?;
 
     let deadline = message::deadline(&headers, record.started)?;
     options.move_token(&mut headers);
@@ -85,7 +86,7 @@ pub(super) async fn admit<'a, B: Backend>(
     let is_login = options.login()?.is_some();
     let check = || {
         let policy = core.backend.policy();
-        // It needs no rule, and its client may still send a token that has ended.
+        // A login needs no rule, and its client may still send a token that has ended.
         if is_login {
             core.access.check_secrecy(usage, &policy)?;
             return Ok((false, Credential::default()));
@@ -104,6 +105,7 @@ pub(super) async fn admit<'a, B: Backend>(
 
     let mut checked = check();
     if checked.is_err() {
+        // This node may not have applied the rule or the password that admits the caller yet.
         Box::pin(core.catch_up(&headers, deadline, usage)).await?;
         checked = check();
     }

@@ -17,11 +17,11 @@ const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// What a call has come to, unless it has failed before its headers.
 pub(super) struct Answer {
-    /// Those that the module has set.
+    /// The headers that the module has set.
     pub(super) headers: HeaderMap,
-    /// Its index in the log, if that is known yet.
+    /// The call's index in the log, if that is known yet.
     pub(super) index: Option<u64>,
-    /// Whether it is a stored reply.
+    /// Whether the content is a stored reply.
     pub(super) replayed: bool,
     pub(super) content: Content,
 }
@@ -99,7 +99,11 @@ fn frames(record: Option<CallRecord>, parts: Parts) -> Body {
         let ended = loop {
             match parts.next().await? {
                 Part::Data(data) => return Some((Frame::data(data), Some((record, parts)))),
-                Part::At(index) => record.iter_mut().for_each(|it| it.at(index, false)),
+                Part::At(index) => {
+                    if let Some(record) = &mut record {
+                        record.at(index, false);
+                    }
+                }
                 Part::End(ended) => break ended,
             }
         };
