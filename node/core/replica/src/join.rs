@@ -21,6 +21,7 @@ use balsa_engine::marks::Mark;
 use balsa_protocol::peer as pb;
 use balsa_protocol::peer::peer_client::PeerClient;
 
+use self::fresh_start::PossibleLoss;
 use crate::base::{Base, Lifecycle, start};
 use crate::health::{Health, PeerStatus};
 
@@ -32,6 +33,16 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(3);
 const ADDRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the leader has to answer; it asks others meanwhile.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Why empty nodes with an archive do not begin a cluster yet.
+#[derive(Debug, thiserror::Error)]
+enum MustWait {
+    /// Not all nodes are known to be new.
+    #[error(transparent)]
+    Members(NotYet),
+    #[error(transparent)]
+    Archive(Box<PossibleLoss>),
+}
 
 /// This node's own membership.
 pub(crate) struct Join {
@@ -149,7 +160,7 @@ impl Join {
         let found = identity.find_cluster(peers).await;
         self.lifecycle.set_restored_peers(matches!(found, Err(NotYet::Restored(_))));
         let may_begin = matches!(found, Err(NotYet::NoCluster(_)));
-        self.expect_no_loss(may_begin).await?;
+        self.expect_no_loss(may_begin).await.map_err(|error| error.to_string())?;
         let found = match found {
             Err(NotYet::NoCluster(_)) if identity.may_bootstrap() => {
                 cluster.bootstrap().await.map_err(fatal_if_io)?;
@@ -166,23 +177,24 @@ impl Join {
 
     /// Fails if the nodes are about to begin an empty cluster, and the archive speaks against that.
     /// Only the first node decides. The others ask too, so that each node can say why it waits.
-    async fn expect_no_loss(&self, may_begin: bool) -> Result<(), String> {
-        let (identity, peers) = (self.cluster.identity(), self.cluster.peers());
-        if identity.meta.lock().member_state != MemberState::New {
+    async fn expect_no_loss(&self, may_begin: bool) -> Result<(), MustWait> {
+        if self.cluster.identity().meta.lock().member_state != MemberState::New {
             return Ok(());
         }
 
-        let (mut checked, mut summary) = (Ok(()), None);
-        if may_begin && let Some(archive) = self.fresh_start.archive_to_check() {
-            // While a node is down, the cluster may still exist, and need no restore.
-            checked = identity.new_members(peers).await.map(drop).map_err(|why| why.to_string());
-            if checked.is_ok() {
-                checked = self.fresh_start.check(&archive).await;
-                summary = checked.is_err().then(|| FreshStart::SUMMARY.to_owned());
-            }
-        }
-        self.lifecycle.set_joining(summary);
+        let checked = if may_begin { self.check_archive().await } else { Ok(()) };
+        let waits_for_archive = matches!(checked, Err(MustWait::Archive(_)));
+        self.lifecycle.set_joining(waits_for_archive.then(|| FreshStart::SUMMARY.to_owned()));
         checked
+    }
+
+    async fn check_archive(&self) -> Result<(), MustWait> {
+        let Some(archive) = self.fresh_start.archive_to_check() else { return Ok(()) };
+
+        // While a node is down, the cluster may still exist, and need no restore.
+        let identity = self.cluster.identity();
+        identity.new_members(self.cluster.peers()).await.map_err(MustWait::Members)?;
+        self.fresh_start.check(&archive).await.map_err(MustWait::Archive)
     }
 
     async fn ask_to_join(&self, found: Found) -> Result<(), String> {

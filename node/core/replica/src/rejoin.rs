@@ -73,7 +73,7 @@ impl Rejoin {
             return Ok(());
         }
         met.retain(|one| one.cluster == working);
-        self.restored.join(working, &met).await
+        self.restored.join(working, &met).await.map_err(|error| error.to_string())
     }
 
     fn compare_with_archive(&self) {

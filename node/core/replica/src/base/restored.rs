@@ -7,7 +7,7 @@ use balsa_consensus::cluster::Cluster;
 use balsa_consensus::meta;
 use balsa_consensus::origin::Origin;
 use balsa_consensus::raft::bootstrap::Met;
-use balsa_consensus::start::blocking;
+use balsa_consensus::start::{self, blocking};
 use balsa_protocol::ids::ClusterId;
 
 use super::Lifecycle;
@@ -22,6 +22,18 @@ const BEFORE_AN_ORDER: &str = "It rejoins by itself once a majority of the other
 const AFTER_AN_ORDER: &str = "An operator has begun a recovery, and this node becomes a member of \
                               the new cluster by itself. Only if that recovery has failed, run \
                               `balsa recover --all` again";
+
+/// Why this node cannot take its part in a recovery, or rejoin its cluster.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("this node belongs to no cluster")]
+    NoCluster,
+    /// The order for the next start cannot be stored.
+    #[error(transparent)]
+    Store(meta::Error),
+    #[error(transparent)]
+    StopRaft(start::Error),
+}
 
 /// What this node does about a restored data directory, its own or that of other members.
 pub(crate) struct Restored {
@@ -74,15 +86,15 @@ impl Restored {
 
     /// Durably ends this node's part in its cluster. It joins the cluster that is recovered from
     /// the log of the node `chosen`, when that cluster runs.
-    pub(crate) async fn give_way(&self, chosen: &str) -> Result<(), String> {
+    pub(crate) async fn give_way(&self, chosen: &str) -> Result<(), Error> {
         self.coverage.compare_with_chosen(chosen).await;
         self.store(Origin::give_way).await?;
         self.leave_raft().await
     }
 
     /// Durably orders a recovery from this node's log. The node then starts over to carry it out.
-    pub(crate) async fn lead(&self) -> Result<(), String> {
-        let old = self.cluster_id().ok_or("this node belongs to no cluster")?;
+    pub(crate) async fn lead(&self) -> Result<(), Error> {
+        let old = self.cluster_id().ok_or(Error::NoCluster)?;
         self.store(move |origin| origin.order_to_lead(old)).await?;
         self.lifecycle.start_over("an operator recovers the cluster from this node's log".into());
         self.leave_raft().await
@@ -90,7 +102,7 @@ impl Restored {
 
     /// Durably orders this waiting node to become a new member of `cluster`, beside these
     /// `members`, and starts over.
-    pub(crate) async fn join(&self, cluster: ClusterId, members: &[Met<'_>]) -> Result<(), String> {
+    pub(crate) async fn join(&self, cluster: ClusterId, members: &[Met<'_>]) -> Result<(), Error> {
         // The log of a fenced node does not describe its state.
         let is_covered = !self.lifecycle.is_fenced() && self.coverage.is_complete(members).await;
         self.store(move |origin| origin.order_to_join(is_covered)).await?;
@@ -101,20 +113,20 @@ impl Restored {
     async fn store(
         &self,
         change: impl FnOnce(&Origin) -> Result<(), meta::Error> + Send + 'static,
-    ) -> Result<(), String> {
+    ) -> Result<(), Error> {
         let origin = self.origin.clone();
-        blocking(move || change(&origin)).await.map_err(|error| error.to_string())
+        blocking(move || change(&origin)).await.map_err(Error::Store)
     }
 
     /// Stops a Raft that has run, because a leader or a candidate would go on sending.
-    async fn leave_raft(&self) -> Result<(), String> {
+    async fn leave_raft(&self) -> Result<(), Error> {
         if self.cluster.is_muted() {
             self.announce_wait(AFTER_AN_ORDER);
             return Ok(());
         }
         self.cluster.mute();
         self.announce_wait(AFTER_AN_ORDER);
-        self.cluster.stop().await.map_err(|error| error.to_string())
+        self.cluster.stop().await.map_err(Error::StopRaft)
     }
 
     fn announce_wait(&self, next: &str) {

@@ -27,6 +27,45 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 type Listing = BoxFuture<'static, Result<Vec<Folder>, store::Error>>;
 
+/// The volumes of an earlier cluster may be lost. The text says what an operator can do.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "all nodes are empty, but {doubt}. If volumes are only missing, mount them. If they are \
+     lost, stop the nodes, and run `balsa restore {place}{key_flag} {flags}`. To begin with no \
+     data instead, run `balsa begin-anew {flags}` on that node \
+     (docs/operating/backups.md#empty-nodes-wait)"
+)]
+pub(super) struct PossibleLoss {
+    doubt: Doubt,
+    place: Place,
+    key_flag: &'static str,
+    flags: String,
+}
+
+/// Why the archive is not known to be empty.
+#[derive(Debug, thiserror::Error)]
+enum Doubt {
+    #[error(
+        "the archive {place} has the cluster {}, since {}",
+        .last.cluster_id,
+        precise(.last.begun_ms)
+    )]
+    HasCluster { place: Place, last: Folder },
+    #[error(
+        "the archive cannot be read yet, and may have an earlier cluster: {0}. If it turns out to \
+         be empty, the cluster begins by itself"
+    )]
+    Unreadable(ListError),
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ListError {
+    #[error("{0} does not answer")]
+    NoAnswer(Place),
+    #[error(transparent)]
+    Store(store::Error),
+}
+
 /// Decides whether a cluster may begin empty.
 pub(crate) struct FreshStart {
     files: Files,
@@ -61,29 +100,18 @@ impl FreshStart {
         self.files.get().archive.clone().filter(|_| !self.data_dir.join(BEGIN_ANEW).exists())
     }
 
-    /// Fails unless the archive is known to be empty, and then says what an operator can do.
-    pub(super) async fn check(&self, archive: &Archive) -> Result<(), String> {
-        let place = &archive.place;
-        let why = match self.list(place).await.as_deref() {
-            Ok([]) => return Ok(()),
-            Ok([.., Folder { cluster_id, begun_ms }]) => format!(
-                "the archive {place} has the cluster {cluster_id}, since {}",
-                precise(*begun_ms)
-            ),
-            Err(error) => format!(
-                "the archive cannot be read yet, and may have an earlier cluster: {error}. If it \
-                 turns out to be empty, the cluster begins by itself"
-            ),
+    /// Fails unless the archive is known to be empty.
+    pub(super) async fn check(&self, archive: &Archive) -> Result<(), Box<PossibleLoss>> {
+        let place = archive.place.clone();
+        let doubt = match self.list(&place).await.map(|mut folders| folders.pop()) {
+            Ok(None) => return Ok(()),
+            Ok(Some(last)) => Doubt::HasCluster { place: place.clone(), last },
+            Err(error) => Doubt::Unreadable(error),
         };
 
-        let flags = &self.flags;
-        let key = if archive.encrypt_to.is_empty() { "" } else { " --decrypt-with archive.key" };
-        Err(format!(
-            "all nodes are empty, but {why}. If volumes are only missing, mount them. If they are \
-             lost, stop the nodes, and run `balsa restore {place}{key} {flags}`. To begin with no \
-             data instead, run `balsa begin-anew {flags}` on that node \
-             (docs/operating/backups.md#empty-nodes-wait)"
-        ))
+        let is_encrypted = !archive.encrypt_to.is_empty();
+        let key_flag = if is_encrypted { " --decrypt-with archive.key" } else { "" };
+        Err(Box::new(PossibleLoss { doubt, place, key_flag, flags: self.flags.clone() }))
     }
 
     /// The node is a member now, so an operator's choice is used up.
@@ -91,16 +119,16 @@ impl FreshStart {
         let _ = fs::remove_file(self.data_dir.join(BEGIN_ANEW));
     }
 
-    async fn list(&self, place: &Place) -> Result<Vec<Folder>, String> {
+    async fn list(&self, place: &Place) -> Result<Vec<Folder>, ListError> {
         let mut pending = self.pending.lock().await;
         let earlier = pending.take().filter(|(listed, _)| listed == place);
         let mut listing = earlier.map_or_else(|| self.begin_listing(place), |(_, it)| it);
 
         let Ok(listed) = timeout(PATIENCE, &mut listing).await else {
             *pending = Some((place.clone(), listing));
-            return Err(format!("{place} does not answer"));
+            return Err(ListError::NoAnswer(place.clone()));
         };
-        listed.map_err(|error| error.to_string())
+        listed.map_err(ListError::Store)
     }
 
     fn begin_listing(&self, place: &Place) -> Listing {

@@ -187,9 +187,9 @@ impl Recovery {
         }
 
         if order.chosen == self.cluster.own_name() {
-            self.restored.lead().await?;
+            self.restored.lead().await.map_err(|error| error.to_string())?;
         } else {
-            self.restored.give_way(&order.chosen).await?;
+            self.restored.give_way(&order.chosen).await.map_err(|error| error.to_string())?;
             // Until then, a node on its original volume could still take entries from a leader.
             if self.log_end() != before.end() {
                 return Err("its log has changed since it was asked".into());
