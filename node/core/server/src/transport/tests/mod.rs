@@ -12,7 +12,7 @@ use http_body_util::Full;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tonic::codegen::Service as _;
 
 use super::head::HEAD_TIMEOUT;
@@ -27,6 +27,22 @@ impl Service for Mirror {
         let Connection { encrypted, certificate, .. } = usage.connection();
         let name = certificate.as_ref().map_or("", |certificate| &certificate.name);
         Response::new(Body::new(Full::from(format!("{{{encrypted} {name}}}"))))
+    }
+}
+
+/// Connections in memory, so that their buffers are known.
+struct Pipes;
+
+impl Listener for Pipes {
+    type Accepted = DuplexStream;
+    type Stream = DuplexStream;
+
+    async fn accept(&self) -> io::Result<(DuplexStream, IpAddr)> {
+        pending().await
+    }
+
+    async fn begin(stream: DuplexStream, _: &Identity) -> io::Result<(DuplexStream, Connection)> {
+        Ok((stream, Connection::default()))
     }
 }
 
@@ -110,29 +126,33 @@ async fn open_connections_end_when_a_port_becomes_stricter() {
     }
 }
 
-/// Sends each byte in a packet of its own, and returns the first bytes of the response.
-async fn trickle(addr: SocketAddr, bytes: &[u8]) -> [u8; 12] {
-    let mut stream = TcpStream::connect(addr).await.unwrap();
-    stream.set_nodelay(true).unwrap();
-    for byte in bytes {
-        stream.write_all(&[*byte]).await.unwrap();
-        // The server runs on this thread, and reads meanwhile.
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+/// Sends a request through a pipe that holds one byte, so that no read of the server gets more.
+/// Returns the first bytes of the response.
+async fn trickle(request: &'static [u8]) -> [u8; 12] {
+    let (client, server) = duplex(1);
+    let from = IpAddr::from([127, 0, 0, 1]);
+    let port = client_port();
+    let mut links = Links::default();
+    let link = links.add(from, &port).unwrap();
+    let serving = serve_connection::<Pipes, _>((server, from), port, Mirror.into(), link.clone());
+    link.runs_on(tokio::spawn(serving).abort_handle());
+
+    // In a task, because a server that answers too early would read no further.
+    let (mut reader, mut writer) = tokio::io::split(client);
+    tokio::spawn(async move { writer.write_all(request).await });
 
     let mut response = [0; 12];
-    stream.read_exact(&mut response).await.unwrap();
+    reader.read_exact(&mut response).await.unwrap();
     response
 }
 
 #[tokio::test]
 async fn the_version_of_http_is_recognized_in_single_bytes() {
     const SETTINGS_FRAME: u8 = 4;
-    let addr = serve_on(client_port(), Mirror).await;
-    let frame = trickle(addr, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
+    let frame = trickle(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
     assert_eq!(frame[3], SETTINGS_FRAME, "{}", frame.escape_ascii());
 
-    let response = trickle(addr, b"PRINT / HTTP/1.1\r\nhost: balsa\r\n\r\n").await;
+    let response = trickle(b"PRINT / HTTP/1.1\r\nhost: balsa\r\n\r\n").await;
     assert_eq!(&response, b"HTTP/1.1 200");
 }
 

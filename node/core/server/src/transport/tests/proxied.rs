@@ -7,7 +7,6 @@ use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use tokio::io::{DuplexStream, duplex};
 use tokio::task::{JoinHandle, yield_now};
 
 use super::*;
@@ -46,22 +45,6 @@ impl Service for Talker {
             }
             _ => Body::new(request),
         })
-    }
-}
-
-/// Connections in memory, so that their buffers are known.
-struct Pipes;
-
-impl Listener for Pipes {
-    type Accepted = DuplexStream;
-    type Stream = DuplexStream;
-
-    async fn accept(&self) -> io::Result<(DuplexStream, IpAddr)> {
-        pending().await
-    }
-
-    async fn begin(stream: DuplexStream, _: &Identity) -> io::Result<(DuplexStream, Connection)> {
-        Ok((stream, Connection::default()))
     }
 }
 
