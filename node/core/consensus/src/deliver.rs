@@ -112,9 +112,10 @@ mod tests {
 
     /// The numbers of the closures in each wake-up, if each takes `step` to make.
     fn groups(count: u32, step: Duration) -> Vec<Vec<u32>> {
-        let ((sender, mut queue), (log, ran)) =
-            (mpsc::unbounded_channel(), std::sync::mpsc::channel());
-        let (deliver, start) = (Deliver(sender), Instant::now());
+        let (sender, mut queue) = mpsc::unbounded_channel();
+        let (log, ran) = std::sync::mpsc::channel();
+        let deliver = Deliver(sender);
+        let start = Instant::now();
         let mut group = Group::new(&deliver, start);
         for number in 1..=count {
             let log = log.clone();
@@ -138,11 +139,12 @@ mod tests {
 
     #[tokio::test]
     async fn tasks_that_are_ready_together_share_a_wake_up_of_the_other_thread() {
-        let ((sender, mut queue), (log, ran)) =
-            (mpsc::unbounded_channel(), std::sync::mpsc::channel());
+        let (sender, mut queue) = mpsc::unbounded_channel();
+        let (log, ran) = std::sync::mpsc::channel();
         let relay = Deliver(sender).relay(&Fatal::default());
         for number in 0..200 {
-            let (relay, log) = (relay.clone(), log.clone());
+            let relay = relay.clone();
+            let log = log.clone();
             tokio::spawn(async move { relay.send(move || log.send(number).unwrap()) });
         }
         queue.recv().await.unwrap()();

@@ -230,7 +230,9 @@ mod tests {
     }
 
     fn rule(who: &[&str], call: &[&str], operate: &[&str], role: &str) -> pb::Rule {
-        let (who, call, operate) = (texts(who), texts(call), texts(operate));
+        let who = texts(who);
+        let call = texts(call);
+        let operate = texts(operate);
         pb::Rule { who, call, operate, role: role.into(), people: None }
     }
 
@@ -370,7 +372,8 @@ mod tests {
 
     #[test]
     fn the_values_of_a_claim_can_be_roles() {
-        let (subjects, roles_from) = (texts(&["*"]), "realm_access.roles".into());
+        let subjects = texts(&["*"]);
+        let roles_from = "realm_access.roles".into();
         let policy = of_people(pb::People { subjects, roles_from, ..pb::People::default() });
         assert_eq!(policy.claims_of("https://a").collect::<Vec<_>>(), ["realm_access.roles"]);
         for (issuer, seen) in [("a", "jwt:ann\nauditor\nteller"), ("b", "jwt:ann")] {

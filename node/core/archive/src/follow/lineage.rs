@@ -57,7 +57,8 @@ impl Archiver {
     /// still run.
     pub(super) async fn await_standing(&self, id: &str) -> Result<Option<Standing>, Stopped> {
         let interval = self.options.interval;
-        let (mut deadline, mut seen) = (Instant::now() + interval * QUIET_INTERVALS, None);
+        let mut deadline = Instant::now() + interval * QUIET_INTERVALS;
+        let mut seen = None;
         loop {
             let candidates = self.retry(Job::Log, || self.candidates(id)).await?;
             let standing = self.closest(candidates).await?;

@@ -171,7 +171,8 @@ impl Archiver {
     /// time, and be run again.
     pub async fn run(&self, stop: impl Future<Output = ()>) -> Result<(), Stopped> {
         self.report.reset();
-        let (mut tail, grace) = (None, self.options.grace);
+        let mut tail = None;
+        let grace = self.options.grace;
         let failed = tokio::select! {
             biased;
             () = stop => None,
@@ -205,7 +206,9 @@ impl Archiver {
         let mut ended = None;
         loop {
             let tail = slot.insert(self.open(ended).await?);
-            let (folder, index, fork) = (tail.folder.clone(), tail.end().index, tail.head.fork);
+            let folder = tail.folder.clone();
+            let index = tail.end().index;
+            let fork = tail.head.fork;
             let place = self.store.show(&folder.to_string());
             self.report.say(&format!("following the log after index {index} into {place}"));
             // No backup may land in a history that cannot go on.

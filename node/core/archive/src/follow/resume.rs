@@ -138,7 +138,8 @@ impl Archiver {
                 self.retry(Job::Log, prepare).await?;
                 return Ok((Found::Nothing, Heritage::default()));
             };
-            let (end, turn) = (&standing.end, &standing.turn);
+            let end = &standing.end;
+            let turn = &standing.turn;
             if let Some(why) = standing.why_fork() {
                 self.retry(Job::Log, prepare).await?;
                 let heritage = Heritage { fork: self.fork_from(&standing), homes: Vec::new() };
@@ -189,9 +190,11 @@ impl Archiver {
     async fn read_end(&self, folder: Folder, head: Option<Head>) -> Result<Found, Error> {
         let history = self.history(folder.clone()).await?;
         let Some(name) = history.logs.last() else { return self.by_head(folder, head).await };
-        let (key, gap) = (folder.key_of(name), head.as_ref().and_then(|head| head.gap.clone()));
+        let key = folder.key_of(name);
+        let gap = head.as_ref().and_then(|head| head.gap.clone());
         if let Some(backup) = history.backups.last() {
-            let (store, key) = (self.store.clone(), folder.key_of(backup));
+            let store = self.store.clone();
+            let key = folder.key_of(backup);
             let open =
                 move || Backup::open(Input::stored(&store, &key, &Keys::default())?).map(drop);
             if let Err(error) = blocking(open).await {

@@ -60,14 +60,16 @@ impl Cluster {
     ) -> Result<BoxStream<'static, Result<pb::AppendResponse, Status>>, Status> {
         self.open_term()?;
 
-        let (cluster, open) = (self.clone(), self.streams.open(from));
+        let cluster = self.clone();
+        let open = self.streams.open(from);
         let requests = tokio_stream::StreamExt::map_while(inbound, move |message| {
             // Dropped with this closure, when Raft has taken the last request.
             let _open = &open;
             let request = message.ok()?.raft().inspect_err(
                 |error| tracing::error!(%from, %error, "a peer sent an append that cannot be read"),
             );
-            let (request, term) = (request.ok()?, cluster.open_term().ok()?);
+            let request = request.ok()?;
+            let term = cluster.open_term().ok()?;
             let checked = check_append(term, from, &request)
                 .inspect_err(|error| tracing::debug!(%from, %error, "an append is refused"));
             checked.is_ok().then_some(request)
@@ -218,8 +220,8 @@ impl Cluster {
         message: pb::TransferLeaderRequest,
     ) -> Result<(), Status> {
         // Only the leader itself may give up its lease; Raft compares the vote with its own.
-        let (leader, last) =
-            (message.from.unwrap_or_default().raft(), message.last.map(ToRaft::raft));
+        let leader = message.from.unwrap_or_default().raft();
+        let last = message.last.map(ToRaft::raft);
         check(self.open_term()?, from, &leader, last).map_err(malformed)?;
         // Raft would stand even though its elections are off.
         if let Some(lost) = self.lost().filter(|_| NodeId(message.to) == self.own_id()) {

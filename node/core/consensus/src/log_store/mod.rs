@@ -211,7 +211,8 @@ impl LogStore {
         flushed: IOFlushed<TypeConfig>,
     ) -> Result<(), Error> {
         self.log.check()?;
-        let (mut batch, mut sized) = (Batch::default(), Vec::new());
+        let mut batch = Batch::default();
+        let mut sized = Vec::new();
         for entry in entries {
             let bytes = batch.push_entry(&entry);
             sized.push((entry, bytes));

@@ -194,7 +194,9 @@ impl Writer {
         Batch { bytes, records, .. }: &mut Batch,
         before_roll: fn(&mut Self) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let (mut from, mut at, mut first) = (0, 0, 0);
+        let mut from = 0;
+        let mut at = 0;
+        let mut first = 0;
         for (n, (_, size)) in records.iter().enumerate() {
             if !self.fits(at - from + size) {
                 self.commit(&bytes[from..at], &records[first..n])?;
@@ -214,7 +216,8 @@ impl Writer {
     /// Notes how far the log is durable, and whether it has made up for a loss.
     fn write_receipt(&mut self, rolls: bool) -> Result<(), Error> {
         let mut view = self.log.0.view.lock();
-        let (regained, lost) = (view.lost.take_if(|id| Some(*id) <= self.state.last), view.lost);
+        let regained = view.lost.take_if(|id| Some(*id) <= self.state.last);
+        let lost = view.lost;
         drop(view);
         if let Some(id) = regained {
             Mark::LogRegained.note();

@@ -420,7 +420,9 @@ impl ApplyThread {
     /// Begins to make the state durable, unless that is under way.
     fn begin_checkpoint(&mut self) -> Result<(), HostFault> {
         if let Some(checkpoint) = self.state_machine.begin_checkpoint()? {
-            let (log, jobs, meter) = (self.log.clone(), self.jobs.clone(), self.meter.clone());
+            let log = self.log.clone();
+            let jobs = self.jobs.clone();
+            let meter = self.meter.clone();
             self.write(move || {
                 let watch = Stopwatch::start();
                 checkpoint.write(|last| wait_flushed(&log, last));
@@ -450,7 +452,9 @@ impl ApplyThread {
 
     /// Makes the state durable, and waits for that.
     fn checkpoint(&mut self) -> Result<(), HostFault> {
-        let (log, watch, dirty) = (&self.log, Stopwatch::start(), self.state_machine.dirty_bytes());
+        let log = &self.log;
+        let watch = Stopwatch::start();
+        let dirty = self.state_machine.dirty_bytes();
         self.state_machine.checkpoint(&mut |last| wait_flushed(log, last))?;
         if dirty > 0 {
             self.meter.checkpoint.took(watch.stop().elapsed());

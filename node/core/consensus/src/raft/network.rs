@@ -120,7 +120,8 @@ impl Network {
         if round_trip > self.late && is_due(*self.warned_at.lock()) {
             *self.warned_at.lock() = Some(Instant::now());
             Mark::LateAnswers.note();
-            let (ms, max) = (round_trip.as_millis(), self.late.as_millis());
+            let ms = round_trip.as_millis();
+            let max = self.late.as_millis();
             tracing::warn!(
                 peer,
                 "answers to {what} are late: {ms} ms, and election_timeout_min_ms is {max}; if \
@@ -205,7 +206,8 @@ type AppendResults<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError
 impl Link {
     /// The peer's current address, which may not be in the log yet.
     fn addr(&self) -> String {
-        let (peers, id) = (&self.network.peers, self.target);
+        let peers = &self.network.peers;
+        let id = self.target;
         peers.addr_of(id).unwrap_or_else(|| peers.route(id, &self.member.peer_addr))
     }
 
@@ -223,7 +225,9 @@ impl Link {
     }
 
     fn unreachable(&self, status: &Status) -> Unreachable<TypeConfig> {
-        let (target, addr, error) = (self.target, self.addr(), status.message());
+        let target = self.target;
+        let addr = self.addr();
+        let error = status.message();
         tracing::debug!(%target, addr, error, "peer does not answer");
         Unreachable::new(status)
     }
@@ -247,7 +251,8 @@ impl Link {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
-        let (vote, prev) = (first.vote, first.prev_log_id);
+        let vote = first.vote;
+        let prev = first.prev_log_id;
         let sent_at = Arc::new(Mutex::new(VecDeque::new()));
         let sending = Arc::clone(&sent_at);
         let delay = Arc::clone(&self.commit_delay);

@@ -106,7 +106,8 @@ impl StateMachine {
 
     pub(super) fn apply_entry(&mut self, entry: &Entry) -> Result<Reply, HostFault> {
         // A part of the log must not be taken for all of it, nor a purged log for a new one.
-        let (last, got) = (self.last_applied(), entry.log_id());
+        let last = self.last_applied();
+        let got = entry.log_id();
         if !last.map_or(got.index <= 1, |last| got.index == last.index + 1 && got > last) {
             let last = last.map_or("nothing".into(), |id| format!("entry {id}"));
             return Err(HostFault(format!(
@@ -525,7 +526,8 @@ impl StateMachine {
     /// Merges the command's writes into the state and the digest.
     pub(super) fn merge(&mut self, fold: &mut Fold) -> Result<(), HostFault> {
         self.spend()?;
-        let (alarms, feed) = (&mut self.view.alarms, &mut self.feed);
+        let alarms = &mut self.view.alarms;
+        let feed = &mut self.feed;
         self.txn.merge(|key, value| {
             fold.write(key, value);
             feed.changes.add(key);

@@ -71,7 +71,8 @@ impl Fork {
 
     /// Another fork, which continues from an earlier state of this one, in memory.
     pub fn at(&self, earlier: &View) -> Result<Self, HostFault> {
-        let (engine, on_publish) = (self.machine.engine.clone(), Arc::new(|_: &View| ()));
+        let engine = self.machine.engine.clone();
+        let on_publish = Arc::new(|_: &View| ());
         Ok(Self {
             machine: StateMachine::without_directory(engine, earlier.clone(), on_publish)?,
             candidate: self.candidate.clone(),

@@ -73,8 +73,10 @@ impl Module {
     }
 
     fn run(&self, call: Call, state: Box<dyn State>) -> Result<CallResult, HostFault> {
-        let (export, faults) = (call.export, Faults::last_counted());
-        let (fuel, is_stream) = (call.fuel, call.sink.is_some());
+        let export = call.export;
+        let faults = Faults::last_counted();
+        let fuel = call.fuel;
+        let is_stream = call.sink.is_some();
         // First calls of streams are rare, and their many slots would each keep an instance.
         let keeps_instance = !is_stream || call.resumed.is_some();
         let (slots, deadline) = self.slots(&call);
@@ -266,10 +268,12 @@ impl Module {
         let entry = self.start(store, entry)?;
         let run = store.data_mut();
         run.begun = true;
-        let (export, input_len) = (run.call.export, run.call.input.len());
-        let input_len = u32::try_from(input_len).expect("requests are bounded far below 4 GiB");
+        let export = run.call.export;
+        let input_len =
+            u32::try_from(run.call.input.len()).expect("requests are bounded far below 4 GiB");
 
-        let (instance, slots) = (entry.instance, run.call.stack_slots);
+        let instance = entry.instance;
+        let slots = run.call.stack_slots;
         if slots > stack::SLOTS {
             stack::counter(&mut *store, instance).set(&mut *store, slots.cast_signed().into())?;
         }
@@ -391,8 +395,8 @@ impl Ending {
 
 impl Interrupted {
     fn outcome(self) -> Outcome {
-        let (code, message) = (CANCELLED, self.to_string());
-        Outcome::Status(GuestStatus { code, message, details: Bytes::new() })
+        let message = self.to_string();
+        Outcome::Status(GuestStatus { code: CANCELLED, message, details: Bytes::new() })
     }
 }
 

@@ -78,7 +78,8 @@ impl Open {
     fn new(peers: &Peers, leader: NodeId, addr: &str) -> Self {
         let outdated = peers.tls().outdated();
         let (commands, queue) = mpsc::unbounded_channel();
-        let (peers, addr) = (peers.clone(), addr.to_owned());
+        let peers = peers.clone();
+        let addr = addr.to_owned();
         tokio::spawn(run(peers, leader, addr.clone(), UnboundedReceiverStream::new(queue)));
         Self { leader, addr, outdated, commands }
     }
@@ -230,7 +231,8 @@ mod tests {
         let (follower, _other_dir) = follower_of(&node).await;
         // Nothing else adapts this limit, so commands with keys wait until the test raises it.
         node.0.writes.admission.limit_keys(0);
-        let (id, addr) = (node.peers().own(), serve(node.clone()).await);
+        let id = node.peers().own();
+        let addr = serve(node.clone()).await;
         let late = Execute { key: Some("key".into()), ..put("a=1") };
         let unknown = Execute { method: "no/method".into(), ..put("") };
         let overtaking = async {
@@ -240,7 +242,8 @@ mod tests {
         };
         let late = follower.0.writes.forward(id, &addr, &late, soon());
         let (late, unknown) = tokio::join!(biased; late, overtaking);
-        let (late, unknown) = (late.unwrap(), unknown.unwrap());
+        let late = late.unwrap();
+        let unknown = unknown.unwrap();
         assert!(matches!(late.outcome, Outcome::Ok(_)), "{late:?}");
         assert_eq!(unknown.outcome, Outcome::Refused(Refusal::UnknownMethod));
         assert!(late.index > unknown.index);

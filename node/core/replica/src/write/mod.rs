@@ -175,7 +175,8 @@ impl Writes {
             command.received_ms = 0;
         } else if command.received_ms == 0 {
             let view = self.applied.view();
-            let (progress, window_ms) = (view.progress(), view.limits().idempotency_window_ms);
+            let progress = view.progress();
+            let window_ms = view.limits().idempotency_window_ms;
             // Keys expire by this time, which is ahead of clocks that were set back.
             let keys_ms =
                 progress.time_ms.min(progress.forgotten_before_ms.saturating_add(window_ms));
@@ -352,7 +353,8 @@ impl Writes {
         request: peer::ExecuteRequest,
     ) -> Result<Executed> {
         self.lifecycle.accepting()?;
-        let (writes, command) = (self.clone(), Execute::from(request));
+        let writes = self.clone();
+        let command = Execute::from(request);
         let deadline = Instant::now() + COMMAND_TIMEOUT;
         // In a task of its own: the command keeps its permits if the other node hangs up.
         let executed = Box::pin(async move { writes.propose_call(&command, deadline).await });
@@ -484,7 +486,8 @@ impl Writes {
     /// has just ended, and a lease that begins now would expire with the next entry.
     async fn learn_time(&self, deadline: Instant) -> Result<()> {
         let is_patient = || {
-            let (term, mut learning) = (self.cluster.term(), self.learning_time.lock());
+            let term = self.cluster.term();
+            let mut learning = self.learning_time.lock();
             // A round without a majority is not one that has failed.
             learning.take_if(|(of, _)| *of != term || !self.cluster.hears_majority());
             learning.get_or_insert((term, Instant::now())).1.elapsed() < LEARN_TIME_MAX

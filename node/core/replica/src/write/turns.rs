@@ -184,7 +184,8 @@ impl Queue {
         }
 
         self.last_number += 1;
-        let (number, window_fuel) = (self.last_number, self.window_fuel());
+        let number = self.last_number;
+        let window_fuel = self.window_fuel();
         let called = self.change(id, |flow, others| {
             let is_in_share = (flow.logged + 1) * flow.fuel <= window_fuel / (others.active + 1);
             if is_in_share && flow.waiting.is_empty() && flow.may_log() {

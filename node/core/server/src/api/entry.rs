@@ -38,7 +38,8 @@ impl<B: Backend + AdminBackend> ClientApi<B> {
         compression: Compression,
     ) -> Self {
         let grpc = GrpcService::new(backend.clone(), traces, metrics, stopping, access.clone());
-        let (grpc, compressor) = (Arc::new(grpc), Compressor::new(compression));
+        let grpc = Arc::new(grpc);
+        let compressor = Compressor::new(compression);
         let web = WebApi::new(Arc::clone(&grpc), backend, access, compressor.clone());
         Self { grpc, web, compressor }
     }

@@ -239,7 +239,8 @@ pub(crate) async fn serve<L: Listener>(
                 Ok(_) if Instant::now() < warn_after => {}
                 Ok(_) => {
                     warn_after = Instant::now() + WARN_INTERVAL;
-                    let (port, max) = (port.name, port.connections_max);
+                    let max = port.connections_max;
+                    let port = port.name;
                     tracing::warn!(port, max, "connection refused: all others are in use");
                 }
                 Err(error) => {
@@ -275,7 +276,8 @@ async fn serve_connection<L: Listener, S: Service>(
     let (stream, connection) = match begun {
         Ok(begun) => begun,
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && HANDSHAKES.may_log() => {
-            let (port, why) = (port.name, error.to_string());
+            let port = port.name;
+            let why = error.to_string();
             return tracing::warn!(target: AUDIT, %from, port, why, "TLS handshake refused");
         }
         Err(error) => {
@@ -322,7 +324,8 @@ fn answer<S: Service>(
     service: &Arc<S>,
     usage: &Arc<Usage>,
 ) -> impl Future<Output = Response<Outgoing>> + Unpin + use<S> {
-    let (service, link) = (Arc::clone(service), &usage.link);
+    let service = Arc::clone(service);
+    let link = &usage.link;
     let is_http1 = head.version < Version::HTTP_2;
     let request = Request::from_parts(head, Incoming(Arc::clone(&call)));
     let call = Some(call).filter(|_| port.expects_proxies && !is_http1);

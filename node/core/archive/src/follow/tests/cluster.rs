@@ -60,8 +60,10 @@ impl Cluster {
 
     fn log(&self, seconds: u64, kind: Kind) -> Restorable {
         let Inner { state, end, entries, .. } = &mut *self.0.lock();
-        let (index, time_ms) = (end.index + 1, end.time_ms + 1000 * seconds);
-        let (random, kind) = (vec![7; 32].into(), Some(kind));
+        let index = end.index + 1;
+        let time_ms = end.time_ms + 1000 * seconds;
+        let random = vec![7; 32].into();
+        let kind = Some(kind);
         let command = pb::Command { apply_version: 1, time_ms, random, kind, ..Default::default() };
         let payload = Some(Payload::Command(command.encode_to_vec().into()));
         let entry = Entry { term: 1, index, payload };

@@ -13,7 +13,9 @@ fn at_home(own: Home) -> Cluster {
 
 /// An archive, the stopped cluster that has written it, and a copy of that cluster at `home`.
 async fn copied(home: Home) -> (Memory, Cluster, Cluster) {
-    let (memory, original, copy) = (Memory::default(), at_home(ORIGINAL), at_home(home));
+    let memory = Memory::default();
+    let original = at_home(ORIGINAL);
+    let copy = at_home(home);
     copy.command();
     archive_up_to(&memory, &original, original.command()).await;
     (memory, original, copy)
@@ -93,7 +95,8 @@ async fn a_drill_that_ran_first_neither_stops_its_original_nor_is_restored() {
 
 #[tokio::test]
 async fn nodes_that_move_one_by_one_continue_their_history() {
-    let (memory, cluster) = (Memory::default(), at_home(ORIGINAL));
+    let memory = Memory::default();
+    let cluster = at_home(ORIGINAL);
     for id in 1..4 {
         cluster.0.lock().homes = Homes { own: Home { id: id + 1, ..COPY }, others: vec![id] };
         archive_up_to(&memory, &cluster, cluster.command()).await;
@@ -104,7 +107,8 @@ async fn nodes_that_move_one_by_one_continue_their_history() {
 #[tokio::test]
 async fn copies_that_nothing_tells_apart_share_no_history_and_do_not_stop_each_other() {
     let (memory, one, other) = copied(ORIGINAL).await;
-    let (clusters, mut ends) = ([one, other], [Restorable::default(); 2]);
+    let clusters = [one, other];
+    let mut ends = [Restorable::default(); 2];
     clusters[0].tick(1);
     clusters[1].tick(2);
 

@@ -5,7 +5,8 @@ use crate::head::Head;
 
 #[tokio::test]
 async fn no_head_is_replaced_and_only_the_newest_stay() {
-    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let memory = Memory::default();
+    let cluster = Cluster::new("a");
     let mut first = None;
     for _ in 0..2 {
         let running = start(memory.store(), &cluster, options());
@@ -24,7 +25,8 @@ async fn no_head_is_replaced_and_only_the_newest_stay() {
 
 #[tokio::test]
 async fn old_heads_are_deleted_without_further_listings() {
-    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let memory = Memory::default();
+    let cluster = Cluster::new("a");
     let lists_heads = |step, name: &str| step == Operation::List && name.ends_with(".heads");
     let (store, rejects_listings) = failing(&memory, lists_heads);
     let running = start(store, &cluster, options());
@@ -40,7 +42,8 @@ async fn old_heads_are_deleted_without_further_listings() {
 
 #[tokio::test]
 async fn a_head_is_deleted_although_its_write_seemed_to_fail() {
-    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let memory = Memory::default();
+    let cluster = Cluster::new("a");
     let writes = AtomicU64::new(0);
     let store = memory.store_with(move |step, name: &str| {
         let adds_head = step == Operation::Finish && name.contains(".heads/");
@@ -56,7 +59,8 @@ async fn a_head_is_deleted_although_its_write_seemed_to_fail() {
 
 #[tokio::test]
 async fn a_copy_without_hidden_files_restores_although_its_heads_are_newer_than_its_log() {
-    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let memory = Memory::default();
+    let cluster = Cluster::new("a");
     let running = start(memory.store(), &cluster, options());
     running.reaches(cluster.command()).await;
     let copied = running.reaches(cluster.command()).await;
@@ -71,7 +75,8 @@ async fn a_copy_without_hidden_files_restores_although_its_heads_are_newer_than_
 #[tokio::test]
 async fn the_head_has_the_newest_tls_mode_and_a_backup_that_of_its_time() {
     for at_backup in [false, true] {
-        let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+        let memory = Memory::default();
+        let cluster = Cluster::new("a");
         let requires_tls = || {
             let archive = archive(&memory);
             archive.requires_peer_tls(&archive.histories[0], None).unwrap()

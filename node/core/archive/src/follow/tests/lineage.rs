@@ -11,7 +11,8 @@ fn id(digit: &str) -> ClusterId {
 
 #[tokio::test]
 async fn the_end_of_a_cluster_is_its_last_entry_even_if_that_is_a_tick() {
-    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let memory = Memory::default();
+    let cluster = Cluster::new("a");
     let running = start(memory.store(), &cluster, options());
     running.reaches(cluster.command()).await;
     let last = running.reaches(cluster.tick(1)).await;
@@ -25,7 +26,8 @@ async fn the_end_of_a_cluster_is_its_last_entry_even_if_that_is_a_tick() {
 
 #[tokio::test]
 async fn a_recovered_copy_archives_only_after_its_original_has_ended() {
-    let (memory, original) = (Memory::default(), Cluster::new("a"));
+    let memory = Memory::default();
+    let original = Cluster::new("a");
     // Its log time is then an hour ahead, so its heads are recent however long this test takes.
     original.tick(wall_clock_ms() / 1000 - 1_000_000_000 + 3600);
     let running = start(memory.store(), &original, options());

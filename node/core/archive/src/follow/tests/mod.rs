@@ -36,7 +36,8 @@ fn options() -> Options {
 
 fn start(store: Store, cluster: &Cluster, options: Options) -> Running {
     let archiver = Archiver::new(store, Arc::new(cluster.clone()), options);
-    let (state, (stop, stopped)) = (archiver.state(), oneshot::channel());
+    let state = archiver.state();
+    let (stop, stopped) = oneshot::channel();
     let task =
         tokio::spawn(async move { archiver.run(async { stopped.await.unwrap_or(()) }).await });
     Running { state, stop, task }
@@ -100,7 +101,8 @@ fn archive(memory: &Memory) -> Archive {
 
 /// The index of the state. A replay compares the digests.
 fn restore(archive: &Archive, point: Option<Point>) -> Result<u64, Error> {
-    let (history, mut scratch) = (archive.history_at(point)?, Scratch::new(engine())?);
+    let history = archive.history_at(point)?;
+    let mut scratch = Scratch::new(engine())?;
     Replay::begin(archive, history, point, point, &mut scratch.machine, &mut Silent)?;
     Ok(scratch.machine.progress().index())
 }
@@ -112,7 +114,8 @@ fn assert_sound(archive: &Archive, end: Restorable) {
 
 #[tokio::test]
 async fn an_idle_cluster_adds_a_file_an_hour_and_is_restorable_up_to_now() {
-    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let memory = Memory::default();
+    let cluster = Cluster::new("a");
     let running = start(memory.store(), &cluster, options());
     running.reaches(cluster.command()).await;
     let last = running.reaches(cluster.command()).await;
@@ -136,7 +139,8 @@ async fn an_idle_cluster_adds_a_file_an_hour_and_is_restorable_up_to_now() {
 
 #[tokio::test]
 async fn a_successor_needs_no_key_and_no_listing_and_other_recipients_get_a_backup() {
-    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let memory = Memory::default();
+    let cluster = Cluster::new("a");
     let [(_, ann), (_, bob), (key, cay)] = [(); 3].map(|()| Keys::generate());
     let to = |recipients| Options { seal: Seal::to(recipients), ..options() };
     let both = vec![ann.clone(), bob.clone()];
@@ -164,7 +168,8 @@ async fn what_a_successor_cannot_continue_is_reported_as_a_gap() {
         (Seal::Compressed, ".head", "missing or damaged"),
         (Seal::Compressed, ".backup", "the backup"),
     ] {
-        let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+        let memory = Memory::default();
+        let cluster = Cluster::new("a");
         let running = start(memory.store(), &cluster, options());
         let last = running.reaches(cluster.command()).await;
         running.stop().await;
@@ -181,7 +186,8 @@ async fn what_a_successor_cannot_continue_is_reported_as_a_gap() {
 
 #[tokio::test]
 async fn two_writers_that_fail_and_die_overwrite_nothing_and_lose_nothing() {
-    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let memory = Memory::default();
+    let cluster = Cluster::new("a");
     let writer = |seed: u64| {
         let steps = AtomicU64::new(seed << 32);
         let fault = move |_, _: &str| match blake3::hash(&steps.fetch_add(1, Relaxed).to_le_bytes())
@@ -196,7 +202,9 @@ async fn two_writers_that_fail_and_die_overwrite_nothing_and_lose_nothing() {
         let every = Duration::from_secs(15);
         start(memory.store_with(fault), &cluster, Options { every, ..options() })
     };
-    let (mut old, mut seen, mut points) = (writer(0), memory.files(), Vec::new());
+    let mut old = writer(0);
+    let mut seen = memory.files();
+    let mut points = Vec::new();
     for seed in 1..12 {
         let new = writer(seed);
         for running in [&new, &old, &new] {
@@ -220,7 +228,8 @@ async fn two_writers_that_fail_and_die_overwrite_nothing_and_lose_nothing() {
 
 #[tokio::test]
 async fn a_dead_store_stops_the_reading_and_ends_in_a_gap_that_a_successor_knows() {
-    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let memory = Memory::default();
+    let cluster = Cluster::new("a");
     let (store, is_dead) = failing(&memory, |_, _| true);
     let running = start(store, &cluster, options());
     let before = running.reaches(cluster.command()).await;
@@ -256,7 +265,8 @@ async fn a_dead_store_stops_the_reading_and_ends_in_a_gap_that_a_successor_knows
 
 #[tokio::test]
 async fn a_writer_that_was_cut_off_goes_on_where_another_has_ended() {
-    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let memory = Memory::default();
+    let cluster = Cluster::new("a");
     let (store, is_dead) = failing(&memory, |step, _| step == Operation::Finish);
     let old = start(store, &cluster, options());
     old.reaches(cluster.command()).await;
@@ -274,7 +284,8 @@ async fn a_writer_that_was_cut_off_goes_on_where_another_has_ended() {
 
 #[tokio::test]
 async fn an_upload_that_fails_holds_neither_the_state_nor_the_log() {
-    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let memory = Memory::default();
+    let cluster = Cluster::new("a");
     let (store, fails) = failing(&memory, |_, name| name.contains(".backup"));
     fails.store(true, Relaxed);
     let running = start(store, &cluster, options());
@@ -301,7 +312,8 @@ async fn a_backup_leaves_the_reserve_of_the_disk() {
 async fn a_missing_file_is_reported_and_leads_to_a_backup() {
     // The files are the backup, and three of the log. With the newest index that is left.
     for (lost, left) in [(0..1, None), (2..3, Some(3)), (3..4, Some(4)), (0..4, None)] {
-        let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+        let memory = Memory::default();
+        let cluster = Cluster::new("a");
         let (store, fails) = failing(&memory, |_, name| name.contains(".backup"));
         let running = start(store, &cluster, options());
         for _ in 0..4 {
@@ -323,7 +335,8 @@ async fn a_missing_file_is_reported_and_leads_to_a_backup() {
 
 #[tokio::test]
 async fn an_archive_that_vanishes_is_noticed_with_the_next_write() {
-    let (memory, cluster) = (Memory::default(), Cluster::new("a"));
+    let memory = Memory::default();
+    let cluster = Cluster::new("a");
     let (count, mut checks) = watch::channel(0);
     let store = memory.store_with(move |step, name: &str| {
         count.send_modify(|it| *it += u32::from(lists_history(step, name)));
@@ -339,12 +352,14 @@ async fn an_archive_that_vanishes_is_noticed_with_the_next_write() {
 
 #[tokio::test]
 async fn pruning_stays_within_its_cluster_and_its_failure_stops_no_backup() {
-    let (memory, other, cluster) = (Memory::default(), Cluster::new("a"), Cluster::new("b"));
+    let memory = Memory::default();
+    let other = Cluster::new("a");
+    let cluster = Cluster::new("b");
     let running = start(memory.store(), &other, options());
     running.reaches(other.command()).await;
     running.stop().await;
-    let (others, (store, fails)) =
-        (memory.files(), failing(&memory, |step, _| matches!(step, Operation::Delete)));
+    let others = memory.files();
+    let (store, fails) = failing(&memory, |step, _| matches!(step, Operation::Delete));
     let running = start(store, &cluster, options());
     let first = running.reaches(cluster.tick(DAY)).await;
     let reader = archive(&memory);
@@ -366,9 +381,10 @@ async fn pruning_stays_within_its_cluster_and_its_failure_stops_no_backup() {
 
 #[tokio::test]
 async fn a_plain_directory_goes_on_without_a_head_and_is_not_pruned_while_it_is_read() {
-    let (dir, cluster) = (tempfile::tempdir().unwrap(), Cluster::new("a"));
-    let (place, (notes, mut said)) =
-        (Place::Directory(dir.path().into()), mpsc::unbounded_channel());
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::new("a");
+    let place = Place::Directory(dir.path().into());
+    let (notes, mut said) = mpsc::unbounded_channel();
     let plain = Options { seal: Seal::Plain, gives_up: true, notes: Some(notes), ..options() };
     let follow = || start(Store::open(&place).unwrap(), &cluster, plain.clone());
     let open = || Archive::open(&place, Keys::default(), <_>::default()).unwrap();

@@ -16,13 +16,15 @@ fn copy(from: &Memory, to: &Memory) {
 
 #[tokio::test]
 async fn a_directory_without_the_cluster_is_noticed_at_once_unless_its_listing_was_cached() {
-    let (written, own) = (Memory::default(), Memory::default());
+    let written = Memory::default();
+    let own = Memory::default();
     write(&own, &Cluster::new("b")).await;
     let index = write(&written, &Cluster::new("a")).await;
     let why = Witness::new(own.store(), "a".repeat(32)).look(index, Instant::now()).await;
     assert_eq!(why.unwrap(), "memory: has no files of this cluster");
 
-    let (cache, steps) = (own.clone(), AtomicU64::new(0));
+    let cache = own.clone();
+    let steps = AtomicU64::new(0);
     let cached = own.store_with(move |_, _| {
         if steps.fetch_add(1, Relaxed) == 1 {
             copy(&written, &cache);
@@ -34,9 +36,12 @@ async fn a_directory_without_the_cluster_is_noticed_at_once_unless_its_listing_w
 
 #[tokio::test]
 async fn a_directory_may_be_a_minute_behind_or_fail_for_so_long_but_not_for_two() {
-    let (written, own, cluster) = (Memory::default(), Memory::default(), Cluster::new("a"));
+    let written = Memory::default();
+    let own = Memory::default();
+    let cluster = Cluster::new("a");
     let (store, fails) = failing(&own, |_, _| true);
-    let (mut witness, begun) = (Witness::new(store, "a".repeat(32)), Instant::now());
+    let mut witness = Witness::new(store, "a".repeat(32));
+    let begun = Instant::now();
     let mut look = async |index, minute: u64| {
         witness.look(index, begun + Duration::from_secs(60 * minute)).await
     };

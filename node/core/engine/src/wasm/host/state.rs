@@ -57,7 +57,8 @@ pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
         ABI,
         "count",
         |mut caller: Calling<'_>, start: u32, start_len: u32, end: u32, end_len: u32, limit| {
-            let (start, end) = (Span::new(start, start_len), Span::new(end, end_len));
+            let start = Span::new(start, start_len);
+            let end = Span::new(end, end_len);
             host(&mut caller, |guest| count(guest, start, end, limit))
         },
     )?;
@@ -109,7 +110,8 @@ pub(super) fn link(linker: &mut Linker<Run>) -> wasmtime::Result<()> {
          budget: u32,
          buf: u32,
          cap: u32| {
-            let (start, end) = (Span::new(start, start_len), Span::new(end, end_len));
+            let start = Span::new(start, start_len);
+            let end = Span::new(end, end_len);
             let asked = Asked { start, end, flags, limit, budget };
             host(&mut caller, |guest| scan(guest, &asked, Span::new(buf, cap)))
         },
@@ -122,7 +124,8 @@ fn context(guest: &mut Guest<'_>, to: Span) -> Result<u32, HostError> {
     guest.meter.charge(cost::CONTEXT.call)?;
     guest.run.state.note_clock();
     let context = &guest.run.call.context;
-    let (index, time) = (context.index.to_le_bytes(), context.time_ms.to_le_bytes());
+    let index = context.index.to_le_bytes();
+    let time = context.time_ms.to_le_bytes();
     let mut bytes = [&index[..], &time, &context.random].concat();
     let Call { situation, export, access, .. } = &guest.run.call;
     situation.encode(
@@ -175,7 +178,8 @@ fn copy_out(
 ) -> Result<(), HostError> {
     let range = Span::new(off, to.len).range();
     let Some(bytes) = source.get(range) else {
-        let (len, size) = (to.len, source.len());
+        let len = to.len;
+        let size = source.len();
         return Err(bad_host_call(format!(
             "offset {off} and length {len} lie outside {what} of {size} bytes"
         )));
@@ -268,7 +272,8 @@ fn put(guest: &mut Guest<'_>, key: Span, value: Span) -> Result<(), HostError> {
     guest.begun()?;
     let limits = guest.run.write_limits()?;
     guest.meter.charge(cost::PUT.call + cost::PUT.byte * (key.bytes() + value.bytes()))?;
-    let (key, value) = (key.of(guest.memory)?, value.of(guest.memory)?);
+    let key = key.of(guest.memory)?;
+    let value = value.of(guest.memory)?;
     check_key(key)?;
     if value.len() > STORED_VALUE_BYTES_MAX {
         let bytes = value.len();
@@ -326,7 +331,8 @@ fn scan(guest: &mut Guest<'_>, asked: &Asked, buf: Span) -> Result<i64, HostErro
 
     let mut page = Page::new(asked);
     if range.end.as_ref().is_none_or(|end| range.start < *end) {
-        let (state, meter) = (&mut guest.run.state, &mut guest.meter);
+        let state = &mut guest.run.state;
+        let meter = &mut guest.meter;
         let mut spent = None;
         state.scan(
             &range,
@@ -353,7 +359,8 @@ fn count(guest: &mut Guest<'_>, start: Span, end: Span, limit: u32) -> Result<u3
     let flags = if end.len == 0 { NO_END } else { 0 };
     let range = range(guest.memory, &Asked { start, end, flags, limit, budget: 0 })?;
 
-    let (mut count, mut paid) = (0, Ok(()));
+    let mut count = 0;
+    let mut paid = Ok(());
     if limit > 0 && range.end.as_ref().is_none_or(|end| range.start < *end) {
         guest.run.state.scan(&range, &mut |key, value| {
             count += 1;
@@ -388,7 +395,8 @@ fn range(memory: &[u8], asked: &Asked) -> Result<ScanRange, HostError> {
             asked.flags
         )));
     }
-    let (start, end) = (asked.start.of(memory)?.to_vec(), asked.end.of(memory)?.to_vec());
+    let start = asked.start.of(memory)?.to_vec();
+    let end = asked.end.of(memory)?.to_vec();
     let end = (asked.flags & NO_END == 0).then_some(end);
     Ok(ScanRange { start, end, reverse: asked.flags & REVERSE != 0 })
 }

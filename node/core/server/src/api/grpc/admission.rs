@@ -105,7 +105,7 @@ pub(super) async fn admit<'a, B: Backend>(
 
     let mut checked = check();
     if checked.is_err() {
-        // This node may not have applied the rule or the password that admits the caller yet.
+        // An issuer's keys or the access rules may have changed a moment ago.
         Box::pin(core.catch_up(&headers, deadline, usage)).await?;
         checked = check();
     }
@@ -189,7 +189,8 @@ impl<B: Backend> Admitted<'_, B> {
 
     /// The query, with its request.
     pub(super) async fn query(&mut self) -> Result<Query, Status> {
-        let (mut consistency, request) = (self.consistency()?, self.request().await?);
+        let mut consistency = self.consistency()?;
+        let request = self.request().await?;
         if self.record.route.options.is_stale(&request) {
             self.prefer_stale();
             consistency = message::consistency(&self.headers)?;
