@@ -4,7 +4,6 @@ use std::mem;
 use std::sync::Arc;
 use std::task::Poll;
 
-use balsa_protocol::Reason;
 use balsa_protocol::limits::CALL_BYTES;
 use balsa_replica::service::{Backend, Consistency, Execute, Lasting, Query};
 use bytes::Bytes;
@@ -15,18 +14,18 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::leaderless::Leaderless;
+use super::compat::{self, Leaderless};
 use super::record::CallRecord;
 use super::shared::Core;
 use crate::api::auth::credential::{Credential, Lease};
-use crate::api::auth::{logins, senders};
+use crate::api::auth::senders;
 use crate::api::schema::canonical;
 use crate::api::schema::routes::Route;
 use crate::api::wire::message::{self, ClientBody, RECEIVE_TIMEOUT, WantsMarks, late};
 use crate::api::wire::metadata;
 use crate::api::wire::requests::Requests;
 use crate::api::wire::services::within;
-use crate::api::wire::status::{failure, of_error, own_reason};
+use crate::api::wire::status::of_error;
 use crate::transport::{Charge, Share, Usage};
 
 /// A call whose caller may make it. Its request is not read yet.
@@ -79,7 +78,7 @@ pub(super) async fn admit<'a, B: Backend>(
     let metadata = metadata::of_request(request_metadata, &headers)?;
     let sender = senders::caller(options.webhook.as_deref(), extensions.remove())?;
 
-    let leaderless = Leaderless(options.without_leader(&headers));
+    let leaderless = Leaderless::of(options, &headers);
     leaderless.check(&core.backend)?;
     core.backend.rules_hold().map_err(of_error)?;
 
@@ -110,13 +109,10 @@ pub(super) async fn admit<'a, B: Backend>(
         checked = check();
     }
     let (shows_traps, caller) = checked.map_err(|refusal| {
-        let should_log_in = options.has_token_metadata()
-            && own_reason(&refusal) == Some(Reason::NotAllowed)
-            && sender.is_none()
+        let is_anonymous = sender.is_none()
             && !headers.contains_key(AUTHORIZATION)
-            && usage.connection().certificate.is_none()
-            && logins::are_on(&core.backend.policy());
-        if should_log_in { failure(Reason::LoginRequired, refusal.message()) } else { refusal }
+            && usage.connection().certificate.is_none();
+        if is_anonymous { compat::ask_for_login(&core.backend, options, refusal) } else { refusal }
     })?;
 
     Ok(Admitted {

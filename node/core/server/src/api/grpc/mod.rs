@@ -1,16 +1,16 @@
 //! A client's gRPC call, from its headers to its response.
 //!
 //! ```text
-//!                      ┌ unary, waiting ┐
+//!                      ┌ unary          ┐
 //! route ─▶ admission ─▶│ stream         │─▶ answer
 //!                      │ bidirectional  │
-//!                      └ commands, login┘
+//!                      └ commands       ┘
 //! ```
 //!
 //! Each shape of call needs the [`Admitted`] that only [`admission`] makes, and returns an
 //! [`Answer`] or an error. Only [`answer`] turns these into a response, and ends the call's
 //! [`record`]. The node's [`own`] services have no route, and tonic serves them, except for
-//! [`live`] queries.
+//! [`live`] queries. A method that imitates another API can take a detour through [`compat`].
 //!
 //! For an unknown method, the catalog is refreshed once before the answer is UNIMPLEMENTED, which
 //! clients never retry.
@@ -21,18 +21,15 @@ mod admission;
 mod answer;
 mod bidirectional;
 mod commands;
-mod fallback;
+mod compat;
 mod health;
-mod leaderless;
 mod live;
-mod login;
 mod outage;
 mod own;
 mod record;
 mod shared;
 mod stream;
 mod unary;
-mod waiting;
 
 use std::sync::Arc;
 
@@ -51,6 +48,7 @@ use tonic::body::Body;
 
 use self::admission::{Admitted, admit};
 use self::answer::Answer;
+use self::compat::Detour;
 use self::own::OwnServices;
 use self::record::CallRecord;
 use self::shared::Core;
@@ -95,8 +93,10 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
         request: Request<ClientBody>,
         usage: &Arc<Usage>,
     ) -> Response<Body> {
-        let (core, started) = (&self.core, Instant::now());
+        let core = &self.core;
+        let started = Instant::now();
         let route = self.route(request.uri().path(), request.headers(), started, usage).await;
+
         let response = match route {
             Ok(Some(route)) => {
                 let span =
@@ -118,6 +118,7 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
             Ok(None) => Box::pin(self.own.call(core, request, usage)).await,
             Err(status) => Err(status),
         };
+
         let mut response = response.unwrap_or_else(Status::into_http);
         response.headers_mut().insert(BALSA_NODE, self.node.clone());
         response
@@ -182,9 +183,10 @@ impl<B: Backend + AdminBackend> GrpcService<B> {
 
 /// Runs a call in the shape of its method.
 async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer, Status> {
-    if let Some(fields) = call.record.route.options.login()? {
-        return Box::pin(login::run(call, fields)).await;
+    if let Some(detour) = Detour::of(&call.record.route)? {
+        return Box::pin(detour.run(call)).await;
     }
+
     let method = &call.record.route.method;
     match (method.client_streaming && !method.collects(), method.streaming) {
         (false, false) => unary::run(call).await,

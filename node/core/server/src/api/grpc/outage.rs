@@ -59,7 +59,7 @@ impl OutageWait {
             return None;
         }
         // These callers ask in order to learn whether the node has a leader.
-        if route.options.is_probe || call.leaderless.0.is_some() {
+        if route.options.is_probe || call.leaderless.is_asked_for() {
             return None;
         }
 

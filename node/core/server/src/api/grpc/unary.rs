@@ -2,65 +2,87 @@
 
 use std::time::Instant;
 
-use balsa_engine::command::{Executed, Outcome};
+use balsa_engine::command::Executed;
 use balsa_engine::wasm::MethodKind;
-use balsa_replica::service::{Backend, Execute, ServiceError};
+use balsa_replica::service::{Backend, Execute, Query, ServiceError};
 use tonic::Status;
 
 use super::admission::Admitted;
 use super::answer::{Answer, Content};
 use super::outage::{self, OutageWait};
 use super::shared::Core;
-use super::{fallback, waiting};
 use crate::api::wire::services::within;
 use crate::api::wire::status::{of_error, outcome_for};
 use crate::api::wire::{large, message, metadata};
 use crate::boxed::boxed;
 
 pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer, Status> {
-    let (core, mut kind) = (call.core, call.record.route.method.kind);
+    let kind = call.record.route.method.kind;
+    // Reading the request can give up the headers, which say how long the call waits.
     let outage_wait = OutageWait::of(call);
-    let mut request = None;
-    let mut executed = match kind {
-        MethodKind::Command if call.record.route.options.wait()?.is_some() => {
-            Ok(Box::pin(waiting::run(call)).await?)
-        }
+
+    let executed = match kind {
         MethodKind::Command => {
             let command = call.command().await?;
-            request = call.record.route.options.fallback.as_ref().map(|_| command.request.clone());
-            let _running = call.usage.running();
-            let execute = |command| execute(&core.backend, command);
-            match outage_wait {
-                None => within(call.deadline, execute(command)).await?,
-                Some(wait) => {
-                    let command = Execute { waiting_since: Some(Instant::now()), ..command };
-                    within(call.deadline, boxed(|| repeat(core, wait, command, execute))).await?
-                }
-            }
+            run_command(call, command, outage_wait).await?
         }
         MethodKind::Query => {
             let query = call.query().await?;
-            let _running = call.usage.running();
-            let run = |query| boxed(|| core.backend.query(query));
-            match outage_wait {
-                None => within(call.deadline, run(query)).await?,
-                Some(wait) => {
-                    within(call.deadline, boxed(|| repeat(core, wait, query, run))).await?
-                }
-            }
+            run_query(call, query, outage_wait).await?
         }
-    }
-    .map_err(of_error)?;
-    if let Some(request) = request.filter(|_| !matches!(executed.outcome, Outcome::Ok(_)))
-        && let Some(answer) = Box::pin(fallback::run(call, request, &executed)).await?
-    {
-        (executed, kind) = (answer, MethodKind::Query);
-    }
-    let (index, replayed) = (executed.index, executed.replayed);
+    };
+    answer(call, executed, kind)
+}
+
+/// Hands a command to the backend, and waits for its outcome until the call's deadline.
+pub(super) async fn run_command<B: Backend>(
+    call: &mut Admitted<'_, B>,
+    command: Execute,
+    outage_wait: Option<OutageWait>,
+) -> Result<Executed, Status> {
+    let core = call.core;
+    let _running = call.usage.running();
+    let execute = |command| execute(&core.backend, command);
+
+    let executed = match outage_wait {
+        None => within(call.deadline, execute(command)).await?,
+        Some(wait) => {
+            let command = Execute { waiting_since: Some(Instant::now()), ..command };
+            within(call.deadline, boxed(|| repeat(core, wait, command, execute))).await?
+        }
+    };
+    executed.map_err(of_error)
+}
+
+async fn run_query<B: Backend>(
+    call: &mut Admitted<'_, B>,
+    query: Query,
+    outage_wait: Option<OutageWait>,
+) -> Result<Executed, Status> {
+    let core = call.core;
+    let _running = call.usage.running();
+    let run = |query| boxed(|| core.backend.query(query));
+
+    let executed = match outage_wait {
+        None => within(call.deadline, run(query)).await?,
+        Some(wait) => within(call.deadline, boxed(|| repeat(core, wait, query, run))).await?,
+    };
+    executed.map_err(of_error)
+}
+
+/// Turns the outcome of a command or a query into the call's answer, and charges the client for it.
+pub(super) fn answer<B: Backend>(
+    call: &mut Admitted<'_, B>,
+    executed: Executed,
+    kind: MethodKind,
+) -> Result<Answer, Status> {
+    let core = call.core;
+    let Executed { index, replayed, .. } = executed;
     call.record.at(index, replayed);
     if let (Some(span), MethodKind::Query) = (&call.record.span, kind) {
         core.traces.nested(span.parent(), &executed.nested);
     }
+
     let (message, set) = outcome_for(executed, call.shows_traps)?;
     let message = match kind {
         MethodKind::Command => {
@@ -68,6 +90,7 @@ pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer
         }
         MethodKind::Query => message,
     };
+
     // The response's headers reuse the memory of the request's.
     let mut headers = std::mem::take(&mut call.headers);
     headers.clear();
@@ -77,6 +100,7 @@ pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer
         MethodKind::Command => of_error(ServiceError::OutcomeUnknown),
         MethodKind::Query => full.into(),
     })?;
+
     metadata::append(&mut headers, set.iter().filter(|it| !it.is_trailer));
     let content = Content::Whole(message::reply(&message, &set, charge));
     Ok(Answer { headers, index: Some(index), replayed, content })

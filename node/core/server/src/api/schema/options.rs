@@ -1,4 +1,10 @@
 //! What `balsa/v1/options.proto` lets a module say about how its methods are served.
+//!
+//! A response can have fields to [`fill`] in. A [`login`] has the fields for a name, a password and
+//! a token.
+
+mod fill;
+mod login;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
@@ -13,8 +19,8 @@ use prost::encoding::{self, DecodeContext};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind};
 use tonic::{Code, Status};
 
-use super::fill::Fill;
-use super::login::{self, Login};
+use self::fill::Fill;
+pub(crate) use self::login::Login;
 use crate::api::wire::status::{clip, is_cut_off, of_error, own_reason, reworded};
 
 /// A call fails with these before its service is known.
@@ -406,7 +412,7 @@ fn fallback(
 }
 
 /// Whether a field has one value, which no other field of a oneof can replace.
-pub(super) fn is_plain(field: &FieldDescriptor) -> bool {
+fn is_plain(field: &FieldDescriptor) -> bool {
     let is_alone = field.containing_oneof().is_none_or(|it| it.fields().len() == 1);
     is_alone && !field.is_list() && !field.is_map() && !field.is_group()
 }

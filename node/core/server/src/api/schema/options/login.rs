@@ -10,7 +10,7 @@ use prost::encoding::{DecodeContext, decode_key, skip_field, string};
 use prost_reflect::{Kind, MessageDescriptor};
 use tonic::Status;
 
-use super::options::is_plain;
+use super::is_plain;
 use crate::api::wire::status::failure;
 
 /// The largest request of a login.

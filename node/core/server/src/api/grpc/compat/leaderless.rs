@@ -5,17 +5,29 @@ use std::time::Duration;
 
 use balsa_replica::service::Backend;
 use futures::future::{BoxFuture, FutureExt, pending, select};
+use http::HeaderMap;
 use tonic::Status;
+
+use crate::api::schema::options::Options;
 
 /// How soon a stream ends after that.
 const CHECK_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 10 } else { 1000 });
 
 /// The error that a call has asked for, if any.
 #[derive(Clone)]
-pub(super) struct Leaderless(pub(super) Option<Arc<Status>>);
+pub(in crate::api::grpc) struct Leaderless(Option<Arc<Status>>);
 
 impl Leaderless {
-    pub(super) fn check(&self, backend: &impl Backend) -> Result<(), Status> {
+    pub(in crate::api::grpc) fn of(options: &Options, headers: &HeaderMap) -> Self {
+        Self(options.without_leader(headers))
+    }
+
+    /// Whether the call has asked to fail.
+    pub(in crate::api::grpc) fn is_asked_for(&self) -> bool {
+        self.0.is_some()
+    }
+
+    pub(in crate::api::grpc) fn check(&self, backend: &impl Backend) -> Result<(), Status> {
         match &self.0 {
             Some(error) if backend.is_leaderless() => Err(Status::clone(error)),
             _ => Ok(()),
@@ -23,7 +35,7 @@ impl Leaderless {
     }
 
     /// Completes with `other`, or when the check fails.
-    pub(super) fn or(
+    pub(in crate::api::grpc) fn or(
         &self,
         other: BoxFuture<'static, Status>,
         backend: &impl Backend,
@@ -40,7 +52,7 @@ impl Leaderless {
     }
 
     /// The result of `work`, unless the check fails first.
-    pub(super) async fn ends<T>(
+    pub(in crate::api::grpc) async fn ends<T>(
         &self,
         work: impl Future<Output = Result<T, Status>>,
         backend: &impl Backend,

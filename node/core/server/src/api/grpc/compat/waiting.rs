@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_engine::command::{Executed, Outcome};
+use balsa_engine::wasm::MethodKind;
 use balsa_protocol::Reason;
 use balsa_protocol::limits::{CALL_BYTES, PUSHBACK_MS};
 use balsa_replica::service::{Backend, Consistency, Execute, Query, ServiceError};
@@ -17,10 +18,12 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tonic::Status;
 
-use super::admission::{Admitted, Client};
-use super::outage::{self, OutageWait};
-use super::shared::Core;
-use super::stream::Stream;
+use crate::api::grpc::admission::{Admitted, Client};
+use crate::api::grpc::answer::Answer;
+use crate::api::grpc::outage::{self, OutageWait};
+use crate::api::grpc::shared::Core;
+use crate::api::grpc::stream::Stream;
+use crate::api::grpc::unary;
 use crate::api::wire::services::within;
 use crate::api::wire::status::{failure, of_error, own_reason};
 use crate::transport::Share;
@@ -30,25 +33,34 @@ const OVERTIME: Duration = Duration::from_secs(10);
 /// Attempts to undo a command, on a node that takes none at the moment.
 const UNDO_ATTEMPTS: u32 = 20;
 
+pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer, Status> {
+    let executed = execute_and_wait(call).await?;
+    unary::answer(call, executed, MethodKind::Command)
+}
+
 /// Runs the command, and returns its outcome with the answer in place of its response. While it
 /// waits, the call is charged as a live stream.
-pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Executed, Status> {
+async fn execute_and_wait<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Executed, Status> {
     let outage_wait = OutageWait::of(call);
     let mut command = call.command().await?;
     command.waiting_since = outage_wait.map(|_| Instant::now());
-    let (client, charge) = (call.client(), call.release());
+    let client = call.client();
+    let charge = call.release();
     let _task = call.usage.take(Share::Live, CALL_BYTES)?;
-    let wait = call.record.route.options.wait()?.expect("`unary` has found it");
+
+    let wait = call.record.route.options.wait()?.expect("`Detour::of` has found it");
     let query = call.query_of(Bytes::new(), Consistency::Linearizable);
     // A client that has asked for a leader does not wait through an outage.
-    let lasting = query.lasting.filter(|_| call.leaderless.0.is_none());
+    let lasting = query.lasting.filter(|_| !call.leaderless.is_asked_for());
     let query = Query { method: wait.query.path.clone(), lasting, ..query };
     // A retry with the same key gets the same response, and must find its writes.
     let undo = wait.undo.as_ref().filter(|_| command.key.is_none()).map(|it| it.path.clone());
     if undo.is_some() {
         command.deadline = command.deadline.and_then(|deadline| deadline.checked_add(OVERTIME));
     }
-    let (core, deadline) = (Arc::clone(call.core), call.deadline);
+
+    let core = Arc::clone(call.core);
+    let deadline = call.deadline;
     let (mut sender, result) = oneshot::channel();
     // In a task of its own, which goes on when the client is gone.
     let steps = async move {
@@ -65,6 +77,7 @@ pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Execut
             }
         };
         drop((command, running, charge));
+
         let Ok(executed @ Executed { outcome: Outcome::Ok(response), .. }) = &executed else {
             return drop(sender.send(executed.map_err(of_error)));
         };
@@ -74,6 +87,7 @@ pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Execut
             () = sender.closed() => Err(Status::cancelled("the client has given up")),
             answer = first_message(&core, &query, &client) => answer,
         };
+
         let undone = run_undo(&core.backend, undo, query);
         match answer {
             Ok(answer) => {
@@ -89,6 +103,7 @@ pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Execut
             }
         }
     };
+
     let result = async {
         tokio::spawn(steps);
         result.await.unwrap_or_else(|_| Err(of_error(ServiceError::OutcomeUnknown)))

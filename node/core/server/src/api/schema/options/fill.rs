@@ -9,7 +9,7 @@ use prost::encoding::{WireType, encode_key, encode_varint, uint64};
 use prost::{Enumeration, Message};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
-use super::options::{is_plain, read};
+use super::{is_plain, read};
 
 /// Two keys, a length and a value.
 const FIELD_BYTES_MAX: usize = 21;
