@@ -1,6 +1,6 @@
 # Restores a backup to the volume of balsa-0, for a new cluster:
 # kubectl apply --server-side --force-conflicts -k k8s/restore
-# docs/operating/backups.md ("Restoring a backup") describes the other steps.
+# docs/operating/recovery.md ("Restoring a backup") describes the other steps.
 #
 # Deleting all of these objects would delete the volume of balsa-0. This command keeps the volume:
 # kubectl delete -k k8s/restore --selector '!balsa/data'

@@ -1,5 +1,5 @@
 # With these defaults, a release named `balsa` equals k8s/base.
-# The manifests call nodes "servers". docs/operating/kubernetes.md#helm has examples.
+# The manifests call nodes "servers". docs/operating/kubernetes.md has examples.
 
 # --- Files: nodes reload these without a restart --------------------------------------------------
 

@@ -122,7 +122,7 @@ pub enum Error {
     #[error(
         "the data directory {} was written by a version of balsa with other formats. Make a backup \
          with that version, and restore it with this one \
-         (docs/operating/backups.md, Restoring a backup)",
+         (docs/operating/recovery.md, Restoring a backup)",
         .0.display()
     )]
     OtherFormats(PathBuf),

@@ -378,7 +378,7 @@ fn lead(config: &Config, cluster: ClusterId) -> Result<String, String> {
     let note = format!(
         "an operator has recovered the cluster: the new cluster {cluster} continues from this \
          node's log, which ended with entry {last}. Later commands are lost, and effects were \
-         paused (docs/operating/backups.md, After a restore)"
+         paused (docs/operating/recovery.md, After a restore)"
     );
     tracing::warn!("{note}");
     Ok(note)

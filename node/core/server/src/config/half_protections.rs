@@ -13,7 +13,7 @@ use super::{Config, name_of, qualified};
 
 const WITHOUT_RULES: &str = "there is a [[token]], [[user]], [[issuer]] or tls.clients_ca, but no \
     [[allow]], so no credential makes a difference, and an open cluster admits callers without \
-    one; add an [[allow]] for each caller (docs/operating/security.md)";
+    one; add an [[allow]] for each caller (docs/operating/access.md)";
 
 /// The name of each issuer, by its URL.
 type Names = BTreeMap<String, Option<String>>;

@@ -176,7 +176,7 @@ impl Plan {
 
         let chosen = self.chosen().ok_or(
             "no member that answers has usable data. Start the absent members, or restore a backup \
-             (docs/operating/backups.md, Restoring a backup)",
+             (docs/operating/recovery.md, Restoring a backup)",
         )?;
         self.check_majority_is_lost(chosen)
     }

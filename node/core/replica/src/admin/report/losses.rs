@@ -50,7 +50,7 @@ impl Report {
             format!(
                 "this cluster began with empty data directories {} min ago. If you expected \
                  earlier data, check the volumes; if they are lost, use `balsa restore FILE` \
-                 (docs/operating/backups.md, Restoring a backup)",
+                 (docs/operating/recovery.md, Restoring a backup)",
                 age.as_secs() / 60
             )
         })
@@ -64,7 +64,7 @@ impl Report {
             ""
         } else {
             ". Start all nodes. If this is not a new cluster, check the volumes first; only if all \
-             are lost, use `balsa restore FILE` (docs/operating/backups.md, Restoring a backup)"
+             are lost, use `balsa restore FILE` (docs/operating/recovery.md, Restoring a backup)"
         };
         Some(format!("{name} has no data, and is not a member yet: {why}{advice}"))
     }
