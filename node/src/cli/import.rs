@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use balsa_tables::Condition;
-use balsa_tables::import::{self, Doubt, Encoding, Options, Style, Target, WINDOWS_1252};
+use balsa_tables::import::{self, Doubt, Encoding, Options, Style, Target};
 
 use crate::common::import::{Report, doubt, pair};
 use crate::common::{Error, Exit, Session, import_dry_run};
@@ -64,9 +64,6 @@ pub(super) struct Args {
     /// Confirm a reading that an error has named; can be repeated
     #[arg(long, value_name = "READING", value_delimiter = ',', value_parser = doubt())]
     accept: Vec<Doubt>,
-    /// Has no effect: what is ambiguous always fails
-    #[arg(long = "strict", hide = true)]
-    _strict: bool,
     /// The files have no header, and these columns; TABLE=NAMES is for one table
     #[arg(long, value_name = "NAME,...")]
     header: Vec<String>,
@@ -79,6 +76,9 @@ pub(super) struct Args {
     /// Quotes enclose cells; with =false, quotes are text
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     quotes: Option<bool>,
+    /// Drop spaces around cells; with =false, keep them [default: as the header shows]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    trim: Option<bool>,
     /// A cell with this text has no value, such as NULL or nan; can be repeated
     #[arg(long, value_name = "TEXT")]
     null: Vec<String>,
@@ -100,9 +100,6 @@ pub(super) struct Args {
     /// Of files without a byte order mark, such as windows-1252 or utf-16le [default: utf-8]
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
-    /// Short for --encoding windows-1252
-    #[arg(long, hide = true, conflicts_with = "encoding")]
-    windows_1252: bool,
     /// Remove the ' that export --spreadsheet has put before cells [default: as its manifest says]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     spreadsheet: Option<bool>,
@@ -135,10 +132,11 @@ pub(super) async fn run(args: Args, session: &mut Session<'_>) -> Result<Exit, E
             is_for_spreadsheets: args.spreadsheet,
             has_enum_labels: args.enum_labels,
             is_day_first: args.date_order.map(|it| it == "dmy"),
-            encoding: args.encoding.or(args.windows_1252.then_some(WINDOWS_1252)),
+            encoding: args.encoding,
             delimiter: args.delimiter,
             skipped_lines: args.skip_lines.unwrap_or(0),
             has_quotes: args.quotes,
+            is_padded: args.trim,
             has_decimal_comma: args.decimal_comma,
             accepted: args.accept,
             is_utc: args.utc,

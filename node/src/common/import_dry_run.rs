@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use balsa_archive::Scratch;
 use balsa_engine::clock::wall_clock_ms;
-use balsa_history::{Verdict, judge};
+use balsa_history::{InvariantCheck, judge};
 use balsa_host::{Code, Host};
 use balsa_protocol::admin::edit_failure::Kind;
 use balsa_protocol::admin::{EditRowsRequest, EditRowsResponse, RowsRequest, RowsResponse};
@@ -27,15 +27,16 @@ pub(crate) async fn run(
     keep_private();
     let engine = engine()?;
     let mut copy = on_a_deep_stack(|| Scratch::new(engine.clone()))?;
-    copy_cluster(&mut copy.machine, session).await?;
+    let cluster_id = copy_cluster(&mut copy.machine, session).await?;
     let mut host = Host::on_copy(engine, 0, copy)?;
     // The log time of a quiet cluster is old.
     host.advance(wall_clock_ms().saturating_sub(host.now_ms()))?;
-    on_host(host, module, options, session.terminal).await
+    on_host(host, cluster_id, module, options, session.terminal).await
 }
 
 pub(crate) async fn on_host(
     host: Host,
+    cluster_id: String,
     name: &str,
     options: &Options,
     terminal: &mut Terminal,
@@ -49,26 +50,26 @@ pub(crate) async fn on_host(
     let before = check(&host)?;
 
     terminal.note(UNCHANGED);
-    let copy = OnHost(host.into());
+    let copy = OnHost { host: host.into(), cluster_id };
     let mut report = Report::on(terminal);
     let imported = import::run(&Target::find(&copy, name).await?, options, &mut report).await;
     imported.map_err(|error| Error::from(error).with_hints([UNCHANGED.into()]))?;
     report.unprinted.take().map_or(Ok(()), Err)?;
     drop(report);
 
-    let mut host = copy.0.into_inner();
+    let mut host = copy.host.into_inner();
     host.advance(0)?;
     let after = check(&host)?;
-    let ok = after.as_ref().is_none_or(|it| *it == Verdict::Holds);
+    let ok = after.as_ref().is_none_or(|it| *it == InvariantCheck::Holds);
     let has_invariant = code.has_invariant();
     if terminal.is_json() {
-        let [before, after] = [before, after].map(|it| it.as_ref().map(Verdict::to_json));
+        let [before, after] = [before, after].map(|it| it.as_ref().map(InvariantCheck::to_json));
         let json = json!({
             "ok": ok, "has_invariant": has_invariant, "check_before": before, "check": after,
         });
         terminal.line(json.to_string())?;
     } else {
-        if let Some(before) = before.filter(|it| *it != Verdict::Holds) {
+        if let Some(before) = before.filter(|it| *it != InvariantCheck::Holds) {
             terminal.line(format!("check before the import: {before}"))?;
         }
         match after.filter(|_| has_invariant || !ok) {
@@ -92,11 +93,14 @@ fn active(host: &Host, name: &str) -> Result<Code, Error> {
 }
 
 #[derive(Debug)]
-struct OnHost(RefCell<Host>);
+struct OnHost {
+    host: RefCell<Host>,
+    cluster_id: String,
+}
 
 impl OnHost {
     fn edit(&self, request: &EditRowsRequest) -> Result<EditRowsResponse, balsa_host::Error> {
-        let mut host = self.0.borrow_mut();
+        let mut host = self.host.borrow_mut();
         // Between two batches, a leader runs what is due.
         host.advance(0)?;
         let mut response = host.edit_rows(request)?;
@@ -116,7 +120,11 @@ impl Cluster for OnHost {
     }
 
     fn rows<'a>(&'a self, request: &'a RowsRequest) -> Answer<'a, RowsResponse> {
-        answer(self.0.borrow().view().rows(request))
+        answer(self.host.borrow().view().rows(request))
+    }
+
+    fn id(&self) -> Answer<'_, String> {
+        Box::pin(ready(Ok(self.cluster_id.clone())))
     }
 }
 

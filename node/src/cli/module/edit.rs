@@ -43,9 +43,6 @@ pub(crate) struct Args {
     /// Confirm a reading that an error has named; can be repeated
     #[arg(long, value_name = "READING", value_delimiter = ',', value_parser = doubt())]
     accept: Vec<Doubt>,
-    /// Has no effect: what is ambiguous always fails
-    #[arg(long = "strict", hide = true)]
-    _strict: bool,
     /// Times without a zone are in UTC
     #[arg(long)]
     utc: bool,

@@ -41,7 +41,8 @@ fn dry_run(rule: &str, module: &str, rows: &str) -> Ran {
     Shell::new(&[]).file("totals.csv", rows.as_bytes()).run_with(|_, terminal| {
         let (directory, paths) = (terminal.directory.clone(), vec!["totals.csv".into()]);
         let options = Options { directory, paths, needs_no_counter: true, ..Options::default() };
-        let result = on_host(host, module, &options, terminal).now_or_never().unwrap();
+        let result =
+            on_host(host, String::new(), module, &options, terminal).now_or_never().unwrap();
         result.inspect_err(|error| terminal.error(error)).unwrap_or_else(|it| it.exit()).into()
     })
 }

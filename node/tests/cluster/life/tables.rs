@@ -31,6 +31,10 @@ impl Cluster for OnHost<'_> {
     fn rows<'a>(&'a self, request: &'a RowsRequest) -> Answer<'a, RowsResponse> {
         Box::pin(ok(self.0.borrow().view().rows(request).unwrap()))
     }
+
+    fn id(&self) -> Answer<'_, String> {
+        Box::pin(ok(String::new()))
+    }
 }
 
 struct Silent;

@@ -165,7 +165,7 @@ async fn a_cell_with_two_readings_needs_a_flag(cluster: &Cluster) {
     write(cluster, "done.csv", "key,value\nNULL,1\n");
     says(cluster, import, 2, "done.csv:2: column key: 'NULL'").await;
     assert_eq!(count(cluster, "done NULL").await, 0);
-    says(cluster, &format!("{import} --strict --null="), 0, "read as CSV with ',' in UTF-8").await;
+    says(cluster, &format!("{import} --null="), 0, "read as CSV with ',' in UTF-8").await;
     assert_eq!(count(cluster, "done NULL").await, 1);
 }
 
@@ -179,7 +179,16 @@ async fn the_ids_of_deleted_rows_move_with_a_part_of_an_export(old: &Cluster) {
         |name: &str| format!("import M {} --counter last-seat", old.dir().join(name).display());
 
     operate(old, "export part --table M --where number=8").await.ends(0);
-    says(&new, &import("part"), 2, "lacks the counter last").await;
+    let lacking = "the counter last-seat does not come with";
+    says(&new, &import("part"), 2, lacking).await;
+
+    // A counter above the highest key may still be below the ids of deleted rows.
+    write(&new, "last-seat.csv", "value\n9\n");
+    operate(&new, "import M last-seat.csv").await.ends(0);
+    says(&new, &import("part"), 2, lacking).await;
+    says(&new, &format!("import M {}", old.dir().join("part").display()), 2, lacking).await;
+    says(old, &format!("{} --dry-run --again", import("part")), 0, "1 unchanged").await;
+
     operate(old, &format!("export counted --table M --table {MODULE}.last-seat --where number=8"))
         .await
         .ends(0);
@@ -194,7 +203,7 @@ async fn a_file_that_comes_again_never_succeeds_with_other_rows() {
     let pear = async || cluster.balsa(&["get", "pear"]).await.ends(0).trim().to_owned();
     write(cluster, "monday.csv", b"key,value\npear,2 \x80\n");
     write(cluster, "tuesday.csv", "key,value\napple,10\npear,20\n");
-    let monday = import("monday.csv --windows-1252");
+    let monday = import("monday.csv --encoding windows-1252");
 
     says(cluster, &monday, 0, "1 changed").await;
     says(cluster, &import("tuesday.csv"), 0, "2 changed").await;

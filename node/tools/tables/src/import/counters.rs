@@ -201,23 +201,32 @@ pub(super) async fn demand(
     Ok(())
 }
 
-/// Fails if a part of an export brings ids that this cluster has not given out, and not their
-/// counter. The highest key would not cover the ids of deleted rows.
+/// Fails if an export of the cluster `origin` brings ids that this cluster has not given out, and
+/// not their counter. The highest key would not cover the ids of deleted rows.
 pub(super) async fn demand_exported(
     target: &Target<'_>,
     files: &[Ids<'_>],
     counters: &[Counter<'_>],
+    origin: &str,
 ) -> Result<(), Error> {
-    for counter in counters {
-        let item = counter.item;
-        let is_missing = files.iter().all(|file| file.table.name != item.name);
-        if is_missing && counter.highest(files) > Some(current(target, item).await?) {
+    let is_missing = |item: &Table| files.iter().all(|file| file.table.name != item.name);
+    let has_ids = files.iter().any(|file| file.highest.iter().any(Option::is_some));
+    // Unless the operator has named the counter, it may be any of the module's.
+    let items: Vec<_> = target.tables.tables.iter().filter(|table| is_counter(table)).collect();
+    let may_be_any = counters.is_empty() && has_ids && items.iter().all(|item| is_missing(item));
+
+    for item in items.into_iter().filter(|item| is_missing(item)) {
+        let named = counters.iter().filter(|counter| counter.item.name == item.name);
+        let highest = named.filter_map(|counter| counter.highest(files)).max();
+        let is_needed = may_be_any || highest.is_some();
+        if is_needed && (highest > Some(current(target, item).await?) || !target.is(origin).await) {
             return Err(Error::Usage(format!(
-                "the export lacks the counter {}, so the module could give out the ids of deleted \
-                 rows again; export with --table {} as well, or add --no-counter if no deleted row \
-                 had a higher id",
-                item.name,
-                item.full_name()
+                "the counter {name} does not come with the export's rows, so the module could \
+                 give out the ids of deleted rows again; export with --table {} as well and \
+                 import with --counter {name}, or add --no-counter if no deleted row had a higher \
+                 id",
+                item.full_name(),
+                name = item.collection.name,
             )));
         }
     }

@@ -9,11 +9,12 @@ use super::reader::Reader;
 use super::spelling::{self, is_not, shown};
 use super::style::ZERO_DATE;
 use super::survey::Fit;
-use super::{Doubt, Flaw, Style, escapes, numbers, plain, rounding};
+use super::{Doubt, Flaw, Style, csv, numbers, plain, rounding};
 use crate::{Column, Source, Table, Type};
 
 /// What MySQL, pandas and spreadsheets write for no value.
 const NULLS: [&str; 8] = ["\\N", "NULL", "nan", "NaN", "<NA>", "NaT", "#N/A", "#NV"];
+const TRIM_REMEDY: &str = "pass --trim to drop spaces around cells, or --trim=false to keep them";
 /// Bytes take twice their room in a cell, and NUL three times.
 const CELL_BYTES_MAX: usize = 4 * balsa_protocol::limits::STORED_VALUE_BYTES_MAX;
 
@@ -26,10 +27,32 @@ pub(super) struct Doubts<'a> {
 
 #[derive(Default)]
 struct Seen {
-    /// The first text like `12.0`, with its line.
-    float: Option<(u64, String)>,
-    has_other_text: bool,
+    /// Texts like `12.0`, as pandas writes integers if one is missing.
+    floats: Pattern,
+    /// Texts after a space, which may belong to the delimiter.
+    padded: Pattern,
     currency_sign: Option<char>,
+}
+
+/// A spelling that is only doubtful if all texts of a column have it.
+#[derive(Default)]
+struct Pattern {
+    /// With its line.
+    first: Option<(u64, String)>,
+    is_broken: bool,
+}
+
+impl Pattern {
+    fn add(&mut self, fits: bool, line: u64, cell: &str) {
+        self.is_broken |= !fits;
+        if !self.is_broken {
+            self.first.get_or_insert_with(|| (line, shown(cell)));
+        }
+    }
+
+    fn example(self) -> Option<(u64, String)> {
+        self.first.filter(|_| !self.is_broken)
+    }
 }
 
 impl<'a> Doubts<'a> {
@@ -65,8 +88,12 @@ impl<'a> Doubts<'a> {
                 continue;
             };
             let is_quoted = cells.is_quoted(at);
-            if column.kind == Type::Text {
-                seen.add_text(line, cell, is_quoted);
+            if column.kind == Type::Text && !cell.is_empty() && (is_quoted || !is_like_null(cell)) {
+                let whole = cell.strip_suffix(".0").filter(|_| !is_quoted);
+                seen.floats.add(whole.is_some_and(|it| it.parse::<i64>().is_ok()), line, cell);
+            }
+            if matches!(column.kind, Type::Text | Type::Bytes) && doubts_spaces(self.style, from) {
+                seen.padded.add(!is_quoted && cell.starts_with(' '), line, cell);
             }
 
             of_text(column, cell, is_quoted, self.style, from)
@@ -85,18 +112,22 @@ impl<'a> Doubts<'a> {
             cell if is_like_null(cell) => {
                 format!("if it stands for no value, pass --null {}", shown(cell))
             }
-            cell if from.may_have_escapes() && escapes::may_have_one(cell) => {
-                escapes::REMEDY.into()
+            cell if from.may_have_escapes() && csv::may_have_escape(cell) => {
+                csv::ESCAPES_REMEDY.into()
             }
             _ => return flaw,
         };
         flaw.with_remedy(&remedy)
     }
 
-    /// About columns whose texts are all like `12.0`, as pandas writes integers if one is missing.
+    /// About columns whose texts all have one doubtful spelling.
     pub(super) fn into_flaws(self) -> impl Iterator<Item = Flaw> {
         self.table.columns.iter().zip(self.columns).filter_map(|(column, seen)| {
-            let (line, cell) = seen.float.filter(|_| !seen.has_other_text)?;
+            if let Some((line, cell)) = seen.padded.example() {
+                let why = format!("{cell} and all other texts here begin with a space");
+                return Some(Flaw::at(line, why).with_remedy(TRIM_REMEDY).in_column(&column.name));
+            }
+            let (line, cell) = seen.floats.example()?;
             let reading = format_args!("{cell} would be text, with its .0");
             let flaw = self.style.confirm(Doubt::NumbersAsText, reading).err()?;
             Some(flaw.in_line(line).in_column(&column.name))
@@ -105,17 +136,6 @@ impl<'a> Doubts<'a> {
 }
 
 impl Seen {
-    fn add_text(&mut self, line: u64, cell: &str, is_quoted: bool) {
-        if self.has_other_text || cell.is_empty() {
-            return;
-        }
-        let is_float = cell.strip_suffix(".0").is_some_and(|whole| whole.parse::<i64>().is_ok());
-        self.has_other_text = is_quoted || !(is_float || is_like_null(cell));
-        if is_float {
-            self.float.get_or_insert_with(|| (line, shown(cell)));
-        }
-    }
-
     fn check_number(
         &mut self,
         column: &Column,
@@ -239,14 +259,11 @@ pub(super) fn of_currency(
     let Some(sign) = sign.flatten() else { return Ok(()) };
     let beside = || filled(at + 1).filter(|_| table.has_currency(at)).map(String::from);
     let Some(code) = plain::own_currency(cell).or_else(beside) else { return Ok(()) };
-    match (sign, &*code) {
-        ('€', "EUR") | ('£', "GBP") | ('¥', "JPY" | "CNY") => Ok(()),
-        ('$', _) if code.ends_with('D') => Ok(()),
-        _ => style.confirm(
-            Doubt::Currencies,
-            format_args!("{} would be an amount in {}", shown(cell), shown(&code)),
-        ),
+    if numbers::is_sign_of(sign, &code) {
+        return Ok(());
     }
+    let reading = format_args!("{} would be an amount in {}", shown(cell), shown(&code));
+    style.confirm(Doubt::Currencies, reading)
 }
 
 /// What the program that has written the file may have meant.
@@ -262,7 +279,7 @@ fn of_text(
     if is_quoted {
         let needs_quotes = || cell.is_empty() || cell.contains(['\t', '\n', '\r', '"', ',', ';']);
         if is_text && from.may_have_quotes_as_text() && !needs_quotes() {
-            return unclear("has quotes that may be text", super::csv::QUOTES_REMEDY);
+            return unclear("has quotes that may be text", csv::QUOTES_REMEDY);
         }
         return Ok(());
     }
@@ -287,10 +304,18 @@ fn of_text(
         };
         return unclear("may stand for no value", remedy);
     }
-    if from.may_have_escapes() && escapes::may_have_one(cell) {
-        return unclear("may have escapes", escapes::REMEDY);
+    if cell.starts_with(" \"") && doubts_spaces(style, from) && style.has_quotes != Some(false) {
+        return unclear("has a space before its quote", TRIM_REMEDY);
+    }
+    if from.may_have_escapes() && csv::may_have_escape(cell) {
+        return unclear("may have escapes", csv::ESCAPES_REMEDY);
     }
     Ok(())
+}
+
+/// Exports and databases put no spaces after their delimiters.
+fn doubts_spaces(style: &Style, from: &Reader<'_>) -> bool {
+    style.is_padded.is_none() && style.has_escapes != Some(true) && !from.is_export()
 }
 
 fn is_like_null(cell: &str) -> bool {

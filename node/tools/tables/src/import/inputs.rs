@@ -23,8 +23,8 @@ pub(super) struct Input<'a> {
     pub(super) migrations: Option<Migrations>,
     /// Whether it was exported from the module and the collection that it is imported into.
     pub(super) is_from_same_table: bool,
-    /// Whether conditions have chosen the rows of its export.
-    pub(super) is_part_of_export: bool,
+    /// The id of the cluster that it was exported from.
+    pub(super) cluster_id: Option<String>,
 }
 
 pub(super) fn find<'a>(
@@ -106,7 +106,7 @@ fn of_export<'a>(
             filter: None,
             migrations: manifest.migrations.get(module).cloned(),
             is_from_same_table: exported.collection == table.collection.name,
-            is_part_of_export: !manifest.conditions.is_empty(),
+            cluster_id: Some(manifest.cluster_id.clone()),
         });
     }
     Ok(inputs)
@@ -139,7 +139,7 @@ fn of_file<'a>(target: &'a Target<'_>, path: &Path, options: &Options) -> Result
         filter: None,
         migrations,
         is_from_same_table,
-        is_part_of_export: exported.is_some() && !manifest.conditions.is_empty(),
+        cluster_id: exported.map(|_| manifest.cluster_id.clone()),
     })
 }
 

@@ -43,7 +43,7 @@ impl<'a> Lines<'a> {
         self.append_until(text, |bytes| memchr::memchr2(b'\n', b'\r', bytes))?;
 
         let added = &text[start..];
-        self.number += u64::from(!(self.is_after_cr && added == "\n"));
+        self.number += u64::from(!(added.is_empty() || (self.is_after_cr && added == "\n")));
         self.is_after_cr = added.ends_with('\r');
         Ok(!added.is_empty())
     }

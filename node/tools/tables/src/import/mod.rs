@@ -6,7 +6,7 @@
 //! | module | |
 //! |---|---|
 //! | `shape`, `survey`, `style` | how a file is written |
-//! | `inputs`, `lines`, `csv`, `escapes`, `jsonl`, `reader`, `cells` | from files to cells |
+//! | `inputs`, `lines`, `csv`, `jsonl`, `reader`, `cells` | from files to cells |
 //! | `spelling`, `numbers`, `times`, `plain`, `fields`, `encoder` | from cells to rows |
 //! | `doubts`, `rounding`, `nested` | cells that would change, or that have two readings |
 //! | `check`, `spool`, `counters`, `migrations` | what happens before the first row is sent |
@@ -21,7 +21,6 @@ mod csv;
 mod doubts;
 mod encoder;
 mod error;
-mod escapes;
 mod fields;
 mod inputs;
 mod jsonl;
@@ -49,7 +48,7 @@ use std::fs::File;
 use std::io::{self, Seek};
 use std::path::PathBuf;
 
-pub use encoding_rs::{Encoding, WINDOWS_1252};
+pub use encoding_rs::Encoding;
 use serde::Serialize;
 
 use self::check::{Check, Checked};
@@ -157,9 +156,9 @@ pub async fn run(
         for file in files.iter().filter(|it| it.spool.count > 0) {
             counters::check_overwrite(file.table, options)?;
         }
-    }
-    if !options.needs_no_counter && inputs.iter().any(|input| input.is_part_of_export) {
-        counters::demand_exported(target, &ids, &counters).await?;
+        if let Some(origin) = inputs.iter().find_map(|input| input.cluster_id.as_deref()) {
+            counters::demand_exported(target, &ids, &counters, origin).await?;
+        }
     }
     let raises = counters.iter().map(|it| it.raise(&ids)).collect::<Result<Vec<_>, _>>()?;
     if options.overwrites && !options.starts_again {

@@ -1,14 +1,11 @@
-//! Looks through the JSON in a cell before it is parsed. The parser rounds numbers, keeps only the
-//! last of two members, and needs many times the memory of the text.
-
-use std::borrow::Cow;
-use std::collections::HashSet;
+//! Looks through the JSON in a cell before it is parsed. The parser rounds numbers, and needs many
+//! times the memory of the text.
 
 use balsa_protocol::limits::STORED_VALUE_BYTES_MAX;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
-use super::spelling::{is_not, shown, too_large};
-use super::{Doubt, Flaw, Style, jsonl, rounding};
+use super::spelling::{is_not, too_large};
+use super::{Flaw, Style, jsonl, rounding};
 
 /// The parser refuses more.
 const DEPTH_MAX: usize = 128;
@@ -96,7 +93,6 @@ impl<'a> Walk<'a> {
             Expected::Of(Kind::Message(of)) => packed_type(of, start),
             _ => None,
         };
-        let mut names = HashSet::new();
         self.each('}', |walk| {
             walk.members += 1;
             if walk.members > MEMBERS_MAX {
@@ -105,26 +101,18 @@ impl<'a> Walk<'a> {
                 );
             }
             let name = jsonl::text(walk.token()?)?;
-            let (name, inner) = match (expected, &packed) {
-                (_, Some(of)) => match field(of, &name) {
-                    None if name == "value" => (name, Expected::of(Kind::Message(of.clone()))),
-                    field => walk.member(name, field)?,
-                },
-                (Expected::Of(Kind::Message(of)), _) => {
-                    let field = field(of, &name);
-                    walk.member(name, field)?
+            let inner = match (expected, &packed) {
+                (_, Some(of)) if name == "value" && field(of, &name).is_none() => {
+                    Expected::of(Kind::Message(of.clone()))
+                }
+                (_, Some(of)) | (Expected::Of(Kind::Message(of)), _) => {
+                    walk.member(&name, field(of, &name))?
                 }
                 (Expected::Map(kind), _) => {
-                    (walk.member(name, None)?.0, Expected::of(kind.clone()))
+                    walk.member(&name, None).map(|_| Expected::of(kind.clone()))?
                 }
-                _ => walk.member(name, None)?,
+                _ => walk.member(&name, None)?,
             };
-            if let Some(name) = names.replace(name) {
-                walk.count(1)?;
-                let reading =
-                    format_args!("of two members {}, only the last would be kept", shown(&name));
-                walk.style.confirm(Doubt::LastMember, reading)?;
-            }
             walk.skip(':').then_some(()).ok_or(Stop::Malformed)?;
             let start = walk.rest;
             walk.value(&inner, depth + 1)?;
@@ -136,15 +124,11 @@ impl<'a> Walk<'a> {
         })
     }
 
-    /// A field has two names in JSON, so it goes by the one in the `.proto`.
-    fn member(
-        &mut self,
-        name: Cow<'a, str>,
-        field: Option<FieldDescriptor>,
-    ) -> Result<(Cow<'a, str>, Expected), Stop> {
+    /// A name that is not that of a field takes room in the row.
+    fn member(&mut self, name: &str, field: Option<FieldDescriptor>) -> Result<Expected, Stop> {
         match field {
-            Some(field) => Ok((field.name().to_owned().into(), Expected::in_field(&field))),
-            None => self.count(2 + name.len() / ESCAPE_BYTES).map(|()| (name, Expected::Free)),
+            Some(field) => Ok(Expected::in_field(&field)),
+            None => self.count(2 + name.len() / ESCAPE_BYTES).map(|()| Expected::Free),
         }
     }
 

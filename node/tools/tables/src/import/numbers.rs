@@ -10,7 +10,16 @@ use super::{Flaw, Style};
 use crate::cell::has_byte;
 use crate::{Column, Type};
 
-const CURRENCY_SIGNS: [char; 4] = ['$', '€', '£', '¥'];
+/// Each sign, and the codes of the currencies that are written with it.
+const CURRENCIES: [(char, &str); 5] = [
+    ('$', "USD AUD CAD HKD NZD SGD TWD ARS CLP COP MXN"),
+    ('€', "EUR"),
+    ('£', "GBP"),
+    ('¥', "JPY CNY"),
+    ('₹', "INR"),
+];
+/// Separators of thousands that are a decimal mark nowhere.
+const GROUP_MARKS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 
 pub(super) const UNCLEAR: &str = "clear: pass --decimal-comma if a comma begins the decimals, or \
                                   --decimal-comma=false if a point does";
@@ -24,7 +33,15 @@ pub(super) fn is_number(column: &Column) -> bool {
 pub(super) fn currency_sign(cell: &str) -> Option<char> {
     let may_have_one =
         has_byte(cell, |byte| matches!(byte, b'$' | 0x80..)) && !cell.starts_with('{');
-    may_have_one.then(|| cell.chars().find(|sign| CURRENCY_SIGNS.contains(sign)))?
+    may_have_one.then(|| cell.chars().find(|character| is_sign(*character)))?
+}
+
+fn is_sign(character: char) -> bool {
+    CURRENCIES.iter().any(|(sign, _)| *sign == character)
+}
+
+pub(super) fn is_sign_of(sign: char, code: &str) -> bool {
+    CURRENCIES.iter().any(|(own, codes)| *own == sign && codes.split(' ').any(|own| own == code))
 }
 
 /// Whether a comma begins the decimals of a number.
@@ -44,7 +61,9 @@ pub(super) fn fit_of_comma(cell: &str) -> Option<Fit> {
 pub(super) fn with_point<'a>(cell: &'a str, style: &Style) -> Result<Cow<'a, str>, Flaw> {
     let text = cell.trim();
     let has_decimal_comma = style.has_decimal_comma == Some(true);
-    if !has_decimal_comma && !has_byte(text, |it| matches!(it, b',' | b'$' | b'(' | 0x80..)) {
+    if !has_decimal_comma
+        && !has_byte(text, |it| matches!(it, b',' | b'$' | b'(' | b' ' | b'\'' | 0x80..))
+    {
         return Ok(text.into());
     }
     let (minus, digits) = unframed(text).unwrap_or(("", text));
@@ -58,6 +77,8 @@ pub(super) fn with_point<'a>(cell: &'a str, style: &Style) -> Result<Cow<'a, str
         false => ('.', ',', "a number such as 1234.5; for 1234,5 pass --decimal-comma"),
     };
     let (whole, fraction) = digits.split_at(digits.find(point).unwrap_or(digits.len()));
+    let mark = GROUP_MARKS.into_iter().find(|mark| is_grouped(whole, *mark));
+    let whole = &*mark.map_or_else(|| whole.into(), |mark| whole.replace(mark, ""));
     if fraction.contains(separator) || (whole.contains(separator) && !is_grouped(whole, separator))
     {
         return Err(is_not(cell, expected));
@@ -74,9 +95,9 @@ fn unframed(text: &str) -> Option<(&str, &str)> {
     let is_inside = |it: char| it.is_ascii_digit() || it == '.' || it == ',';
     let (start, end) = (text.find(is_inside)?, text.rfind(is_inside)? + 1);
     let frame = [&text[..start], "0", &text[end..]].concat();
-    match &*frame.replace(char::is_whitespace, "").replacen(CURRENCY_SIGNS, "", 1) {
-        "0" => Some(("", &text[start..end])),
-        "-0" | "(0)" => Some(("-", &text[start..end])),
+    match &*frame.replace(char::is_whitespace, "").replacen(is_sign, "", 1) {
+        "0" | "+0" => Some(("", &text[start..end])),
+        "-0" | "−0" | "(0)" => Some(("-", &text[start..end])),
         _ => None,
     }
 }

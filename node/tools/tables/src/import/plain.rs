@@ -73,8 +73,9 @@ fn with_currency(amount: &str, currency: &str, style: &Style) -> Result<String, 
 /// Of the signs, only that of the euro stands for one currency.
 fn split_currency(cell: &str) -> (&str, Option<&str>) {
     let is_code = |text: &str| text.len() == 3 && text.bytes().all(|it| it.is_ascii_uppercase());
-    match cell.rsplit_once(' ') {
-        Some((amount, code)) if is_code(code) => (amount, Some(code)),
+    match (cell.rsplit_once(char::is_whitespace), cell.split_once(char::is_whitespace)) {
+        (Some((amount, code)), _) if is_code(code) => (amount, Some(code)),
+        (_, Some((code, amount))) if is_code(code) => (amount, Some(code)),
         _ => (cell, cell.contains('€').then_some("EUR")),
     }
 }

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::io::Read;
 
 use super::cells::Cells;
-use super::csv::Csv;
+use super::csv::{Csv, ESCAPES_REMEDY};
 use super::lines::Lines;
 use super::shape::{Shape, Syntax};
 use super::spelling::{is_not, shown, squashed};
-use super::{Flaw, Style, counters, escapes, jsonl};
+use super::{Doubt, Flaw, Style, counters, jsonl};
 use crate::{Layout, Source, Table, Type};
 
 const NAME_BYTES_MAX: usize = 4096;
+/// What spreadsheets write where the row of the sums would have its key.
+const TOTALS: [&str; 7] = ["Total", "TOTAL", "Totals", "Grand Total", "Sum", "Summe", "Gesamt"];
 
 pub(super) struct Reader<'a> {
     table: &'a Table,
@@ -25,13 +27,14 @@ pub(super) struct Reader<'a> {
     record: Cells,
     /// For each column of CSV, the table's columns that it fills. `None` if it has no name.
     header: Vec<Option<Vec<usize>>>,
-    /// The same for the names in JSON so far.
+    /// The names of those columns.
+    header_cells: Cells,
+    /// For the names in JSON so far, the table's columns that each fills.
     members: BTreeMap<String, Vec<usize>>,
     /// For each of the table's columns, its name in the file.
     names: Vec<Option<String>>,
     /// Whether the header of CSV, or the last line of JSON, is that of an export.
     is_export: bool,
-    has_quoted_header: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -51,10 +54,10 @@ impl<'a> Reader<'a> {
             csv: None,
             record: Cells::default(),
             header: Vec::new(),
+            header_cells: Cells::default(),
             members: BTreeMap::new(),
             names: vec![None; table.columns.len()],
             is_export: false,
-            has_quoted_header: false,
         };
 
         for _ in 0..shape.skipped_lines {
@@ -127,11 +130,15 @@ impl<'a> Reader<'a> {
 
     /// Those programs quote no text, so its own quotes would be taken for CSV's.
     pub(super) fn may_have_quotes_as_text(&self) -> bool {
-        self.may_have_escapes() && self.header.len() > 1 && self.doubts_quotes()
+        let count = self.header.len();
+        self.may_have_escapes()
+            && count > 1
+            && !self.header_cells.is_quoted(count - 1)
+            && self.doubts_quotes()
     }
 
     fn doubts_quotes(&self) -> bool {
-        self.style.has_quotes.is_none() && !self.has_quoted_header && !self.is_export
+        self.style.has_quotes.is_none() && !self.is_export
     }
 
     /// About each `--column` whose source the file lacks.
@@ -158,7 +165,6 @@ impl<'a> Reader<'a> {
             self.lines.read(&mut self.line)?;
             csv.record(&mut self.line, &mut self.lines, &mut header)?;
         }
-        self.has_quoted_header = header.is_quoted(header.count() - 1);
 
         let names = (0..header.count()).map(|at| header.get(at).unwrap_or_default());
         // A field may have come or gone since the export.
@@ -185,6 +191,7 @@ impl<'a> Reader<'a> {
             }
             self.header.push(filled);
         }
+        self.header_cells = header;
         Ok(())
     }
 
@@ -210,17 +217,16 @@ impl<'a> Reader<'a> {
             let why = format!("the row has {count} cells, and the header {}", self.header.len());
             let flaw = Flaw::new(why).in_column(count.min(self.header.len()) + 1);
             let may_be_escaped = self.style.has_escapes.is_none() && self.line.contains('\\');
-            return Err(if may_be_escaped { flaw.with_remedy(escapes::REMEDY) } else { flaw });
+            return Err(if may_be_escaped { flaw.with_remedy(ESCAPES_REMEDY) } else { flaw });
         }
-        let is_name = |(at, name)| self.record.get(at) == Some(String::as_str(name));
-        if self.is_first_row
-            && self.style.header.as_ref().is_some_and(|it| it.iter().enumerate().all(is_name))
-        {
-            return Err(Flaw::new("the file has a header; leave out --header"));
+        if !self.is_export {
+            self.check_is_data()?;
         }
-        if let Some(csv) =
-            self.csv.as_ref().filter(|_| self.lines.number > line && self.doubts_quotes())
-        {
+        // A program that quotes all cells leaves no stray quote.
+        let may_be_merged = self.lines.number > line
+            && self.doubts_quotes()
+            && !(0..count).all(|at| self.record.is_quoted(at));
+        if let Some(csv) = self.csv.as_ref().filter(|_| may_be_merged) {
             csv.check_stray_quotes(&self.record)?;
         }
 
@@ -246,6 +252,31 @@ impl<'a> Reader<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Fails for a line that has the cells of a row, and is probably meant for people.
+    fn check_is_data(&self) -> Result<(), Flaw> {
+        let is_name = |at| {
+            let name = self.header_cells.get(at).unwrap_or_default();
+            self.record.get(at).unwrap_or_default().trim().eq_ignore_ascii_case(name.trim())
+        };
+        let first = self.record.get(0).unwrap_or_default();
+        let is_key = self.header[0].iter().flatten().any(|at| self.table.columns[*at].is_key());
+
+        let what = if (0..self.header.len()).all(is_name) {
+            if self.is_first_row && self.style.header.is_some() {
+                return Err(Flaw::new("the file has a header; leave out --header"));
+            }
+            "the header"
+        } else if ["# ", "// ", "---", "|--"].iter().any(|mark| self.line.starts_with(mark)) {
+            "a comment or a rule"
+        } else if is_key && TOTALS.contains(&first) {
+            "the sum of other rows"
+        } else {
+            return Ok(());
+        };
+        let reading = format_args!("the line looks like {what}, and would be stored as a row");
+        self.style.confirm(Doubt::OddRows, reading)
     }
 
     fn take_object(&mut self, cells: &mut Cells) -> Result<(), Flaw> {

@@ -39,21 +39,19 @@ impl Shape {
         let mut bytes = Vec::new();
         file.take(HEAD_BYTES).read_to_end(&mut bytes).map_err(Flaw::new)?;
         let marked = Encoding::for_bom(&bytes).map(|(encoding, _)| encoding);
-        let named = marked.or(style.encoding);
         if let [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] | [0x1f, 0x8b, ..] = bytes[..]
         {
             return Err(Flaw::new("this is a workbook or a compressed file; save it as CSV"));
         }
-        if named.is_none() && bytes.iter().take(4).any(|byte| *byte == 0) {
-            return Err(Flaw::new(
-                "it has zero bytes; name its encoding, as in --encoding utf-16le",
-            ));
-        }
 
         // The head may end within a character. Reading the rows checks all bytes.
-        let encoding = named.unwrap_or(UTF_8);
+        let encoding = marked.or(style.encoding).unwrap_or(UTF_8);
         let mut head = Vec::new();
         lines::decoded(&bytes[..], encoding).read_to_end(&mut head).map_err(Flaw::new)?;
+        if head.iter().take(2).any(|byte| *byte == 0) {
+            let why = "it has zero bytes; save it as UTF-8, or name its encoding, as in";
+            return Err(Flaw::new(format_args!("{why} --encoding utf-16le")));
+        }
         let head = String::from_utf8_lossy(&head).replace("\r\n", "\n");
 
         let is_filler = |character: char| character.is_whitespace() || ",;".contains(character);
@@ -84,7 +82,7 @@ fn start(lines: &[Line<'_>], table: &Table, style: &Style) -> Result<(usize, Syn
         let why = "--header needs the character between the cells, as in --delimiter , or \
                    --delimiter tab";
         let delimiter = delimiter.ok_or_else(|| Flaw::new(why))?;
-        return Ok((first, Syntax::Csv { delimiter, is_padded: false }));
+        return Ok((first, Syntax::Csv { delimiter, is_padded: style.is_padded == Some(true) }));
     }
 
     if let Some(&(at, line)) = lines.iter().find(|(_, line)| !is_comment(line)) {
@@ -104,13 +102,16 @@ fn start(lines: &[Line<'_>], table: &Table, style: &Style) -> Result<(usize, Syn
     };
 
     let (at, line) = header.line;
-    let later_names =
-        || line.split(char::from(header.delimiter)).skip(1).filter(|name| !name.is_empty());
-    let is_padded = later_names().count() > 0 && later_names().all(|name| name.starts_with(' '));
-    if is_padded && style.has_escapes == Some(true) {
-        return Err(Flaw::at(at as u64 + 1, "spaces follow the delimiters; leave out --escapes"));
-    }
+    let is_padded = style.is_padded.unwrap_or_else(|| has_padding(line, header.delimiter));
     Ok((at, Syntax::Csv { delimiter: header.delimiter, is_padded }))
+}
+
+/// Whether a space follows each delimiter of the header, or precedes each.
+fn has_padding(header: &str, delimiter: u8) -> bool {
+    let names: Vec<_> = header.split(char::from(delimiter)).filter(|it| !it.is_empty()).collect();
+    let [_, later @ ..] = &names[..] else { return false };
+    let is_before = names[..later.len()].iter().all(|name| name.ends_with(' '));
+    !later.is_empty() && (is_before || later.iter().all(|name| name.starts_with(' ')))
 }
 
 /// A line that is read as the header.
@@ -141,21 +142,26 @@ fn header<'a>(
         });
         let best = readings.min_by_key(|header| Reverse((header.known_names, header.names)))?;
         candidates.push(best);
-        if best.known_names == best.names.max(1) {
+        if best.names > 1 && best.known_names == best.names {
             break;
         }
     }
 
     let rank = |header: &&Header<'_>| Reverse((header.known_names, !is_comment(header.line.1)));
     let best = *candidates.iter().min_by_key(rank)?;
-    let is_title = |line: &str| {
-        // Spreadsheets fill up a title with empty cells.
-        let cells = csv::cells_of(line, best.delimiter);
-        let is_alone = best.names > 1 && (1..cells.count()).all(|at| cells.get(at).is_none());
-        is_comment(line) || is_alone || cells.count() < best.names
-    };
-    let mut above = candidates.iter().take_while(|other| other.line.0 < best.line.0);
-    Some(above.find(|other| !is_title(other.line.1)).map_or(best, |other| *other))
+    let above: Vec<_> = candidates.iter().take_while(|other| other.line.0 < best.line.0).collect();
+    let is_set_apart = above.last().is_some_and(|last| last.line.0 + 1 < best.line.0);
+    let row = above.into_iter().find(|other| !is_set_apart && !is_title(other.line.1, &best));
+    Some(*row.unwrap_or(&best))
+}
+
+/// Whether a line above the header cannot be one of the table's rows.
+fn is_title(line: &str, header: &Header<'_>) -> bool {
+    let cells = csv::cells_of(line, header.delimiter);
+    // Spreadsheets fill up a title with empty cells.
+    let is_alone = header.names > 1 && (1..cells.count()).all(|at| cells.get(at).is_none());
+    let is_prose = line.contains(", ") && !header.line.1.contains(", ");
+    is_comment(line) || is_alone || is_prose || cells.count() < header.names
 }
 
 fn is_comment(line: &str) -> bool {

@@ -48,7 +48,8 @@ pub(super) fn digits(cell: &str) -> &str {
 /// Also without separators of thousands. A currency's sign stays, since the column may count cents.
 pub(super) fn plain_digits<'a>(cell: &'a str, style: &Style) -> Result<Cow<'a, str>, Flaw> {
     let plain = digits(cell);
-    if !plain.contains(['.', ',', '(']) || cell.contains(['e', 'E']) {
+    if plain.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-') || cell.contains(['e', 'E'])
+    {
         return Ok(plain.into());
     }
     if numbers::currency_sign(cell).is_some() {

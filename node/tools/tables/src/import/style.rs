@@ -29,6 +29,8 @@ pub struct Style {
     pub has_escapes: Option<bool>,
     /// Whether `"` encloses cells, or else is text.
     pub has_quotes: Option<bool>,
+    /// Whether spaces around a cell are no part of the cell.
+    pub is_padded: Option<bool>,
     pub is_for_spreadsheets: Option<bool>,
     /// Whether a number in the column of an enum is the end of a name.
     pub has_enum_labels: Option<bool>,
@@ -46,12 +48,12 @@ pub enum Doubt {
     ShortYears,
     Currencies,
     NumbersAsText,
-    LastMember,
+    OddRows,
 }
 
 impl Doubt {
     pub const ALL: [Self; 5] =
-        [Self::Rounding, Self::ShortYears, Self::Currencies, Self::NumbersAsText, Self::LastMember];
+        [Self::Rounding, Self::ShortYears, Self::Currencies, Self::NumbersAsText, Self::OddRows];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -59,7 +61,7 @@ impl Doubt {
             Self::ShortYears => "short-years",
             Self::Currencies => "currencies",
             Self::NumbersAsText => "numbers-as-text",
-            Self::LastMember => "last-member",
+            Self::OddRows => "odd-rows",
         }
     }
 }

@@ -61,6 +61,7 @@ pub(super) fn style(
     let mut commas = Evidence::default();
     let mut days_first = Evidence::default();
     let mut dotted_days = Evidence::default();
+    let mut is_localized = false;
     let mut rows_with_text = 0;
     let mut marked_rows = 0;
 
@@ -73,10 +74,13 @@ pub(super) fn style(
                 first_text = first_text.or(Some(cell));
             } else if asks_comma && numbers::is_number(column) {
                 commas.add(numbers::fit_of_comma(cell), line, &column.name, cell);
-            } else if asks_order && is_dated(column) {
-                let evidence =
-                    if times::is_dotted(cell) { &mut dotted_days } else { &mut days_first };
-                evidence.add(times::fit_of_day_first(cell), line, &column.name, cell);
+                is_localized |= numbers::currency_sign(cell).is_some_and(|sign| sign != '$');
+            } else if is_dated(column) {
+                let is_dotted = times::is_dotted(cell);
+                let evidence = if is_dotted { &mut dotted_days } else { &mut days_first };
+                let fit = asks_order.then(|| times::fit_of_day_first(cell)).flatten();
+                evidence.add(fit, line, &column.name, cell);
+                is_localized |= is_dotted;
             }
         }
         rows_with_text += u64::from(first_text.is_some());
@@ -102,8 +106,12 @@ pub(super) fn style(
 
     // Databases, and programs that put commas between cells, write decimal points. A comma in such
     // a file may belong to one column of formatted money, so it decides nothing for other cells.
+    // But a file with `5 €` or `27.12.2026` may come from a German spreadsheet, even with commas.
     let has_points = reader.is_export() || reader.has_commas() || flags.has_escapes == Some(true);
-    let is_unclear = if has_points { comma == Some(true) } else { comma.is_none() };
+    let is_unclear = match comma {
+        Some(has_comma) => has_comma && has_points,
+        None => !has_points || is_localized,
+    };
     if let Some((line, column, cell)) = commas.both.filter(|_| is_unclear) {
         let flaw = Flaw::at(line, format!("{cell} is not {}", numbers::UNCLEAR));
         return Err(reader.in_its_words(flaw.in_column(column)));

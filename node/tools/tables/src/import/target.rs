@@ -24,6 +24,8 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(500);
 pub trait Cluster: std::fmt::Debug {
     fn edit_rows<'a>(&'a self, request: &'a EditRowsRequest) -> Answer<'a, EditRowsResponse>;
     fn rows<'a>(&'a self, request: &'a RowsRequest) -> Answer<'a, RowsResponse>;
+    /// As the manifest of an export has it.
+    fn id(&self) -> Answer<'_, String>;
 }
 
 pub type Answer<'a, T> = LocalBoxFuture<'a, Result<T, balsa_client::Error>>;
@@ -35,6 +37,10 @@ impl Cluster for Client {
 
     fn rows<'a>(&'a self, request: &'a RowsRequest) -> Answer<'a, RowsResponse> {
         Box::pin(Self::rows(self, request))
+    }
+
+    fn id(&self) -> Answer<'_, String> {
+        Box::pin(async move { self.status().await.map(|status| status.cluster_id) })
     }
 }
 
@@ -75,6 +81,11 @@ impl<'a> Target<'a> {
         }
         let declared_migrations = declaration.unwrap_or_default().migrations;
         Ok(Self { client, schema, tables, json_tables, declared_migrations, index: answer.index })
+    }
+
+    /// Whether this is known to be the cluster with that id.
+    pub(super) async fn is(&self, cluster_id: &str) -> bool {
+        self.client.id().await.is_ok_and(|id| id == cluster_id)
     }
 
     /// What has converted the module's rows by the time of an edit.

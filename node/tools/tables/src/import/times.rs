@@ -1,21 +1,37 @@
 //! Days, times and durations, as export, databases and spreadsheets spell them.
 
-use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::strtime::BrokenDownTime;
+use jiff::{SignedDuration, Span, SpanRelativeTo};
 use prost_types::{Duration, Timestamp};
 
 use super::spelling::{is_not, shown};
 use super::survey::Fit;
 use super::{Doubt, Flaw, Style};
 
-const YEAR_FIRST: [&str; 2] = ["%Y-%m-%d", "%Y/%m/%d"];
+const YEAR_FIRST: [&str; 3] = ["%Y-%m-%d", "%Y/%m/%d", "%Y.%m.%d"];
 const DAY_FIRST: [&str; 3] = ["%d.%m.%Y", "%d/%m/%Y", "%d-%m-%Y"];
 const MONTH_FIRST: [&str; 3] = ["%m/%d/%Y", "%m-%d-%Y", "%m.%d.%Y"];
-const MONTH_NAMES: [&str; 7] =
-    ["%d %b %Y", "%d %B %Y", "%d-%b-%Y", "%b %d, %Y", "%B %d, %Y", "%b %d %Y", "%B %d %Y"];
 const CLOCKS_24: [&str; 2] = ["%H:%M:%S%.f", "%H:%M"];
 const CLOCKS_12: [&str; 2] = ["%I:%M:%S%.f %p", "%I:%M %p"];
+
+/// In English, German, French, Spanish, Italian, Portuguese and Dutch. jiff knows only English.
+const MONTHS: [&str; 12] = [
+    "january januar jänner janvier enero gennaio janeiro januari",
+    "february februar février febrero febbraio fevereiro februari",
+    "march märz mrz mars marzo março maart mrt",
+    "april avril abril aprile",
+    "may mai mayo maggio maio mei",
+    "june juni juin junio giugno junho",
+    "july juli juillet julio luglio julho",
+    "august août agosto augustus",
+    "september septembre septiembre settembre setembro",
+    "october oktober octobre octubre ottobre outubro",
+    "november novembre noviembre novembro",
+    "december dezember décembre diciembre dicembre dezembro",
+];
+/// Words between the parts of a date, as in `3rd of May` and `3 de mayo`.
+const FILLERS: [&str; 7] = ["st", "nd", "rd", "th", "of", "er", "de"];
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
@@ -42,28 +58,30 @@ pub(super) fn time(cell: &str, style: &Style) -> Result<Timestamp, Flaw> {
     TIMES.contains(&seconds).then_some(Timestamp { seconds, nanos }).ok_or_else(wrong)
 }
 
-/// `-1.500s` or `2 days 03:00:00`. In PostgreSQL's `-1 days +02:00:00`, each part has its sign.
+/// `-1.500s`, `P1DT2H` or `2 days 03:00:00`. A day has 24 hours.
 pub(super) fn duration(cell: &str) -> Result<Duration, Flaw> {
-    let (days, rest) = match cell.trim().split_once(" day") {
-        Some((days, rest)) => (Some(days), rest.strip_prefix('s').unwrap_or(rest)),
-        None => (None, cell),
-    };
-    let rest = match rest.trim() {
-        "" => days.and(Some(SignedDuration::ZERO)),
-        // jiff would read a comma as the decimal mark, and apply `ago` only to this part.
-        rest if rest.contains(',') || rest.ends_with("ago") => None,
-        rest => rest.parse().ok(),
-    };
+    // In PostgreSQL's `-1 days +02:00:00`, each part has its sign.
+    let text = cell.trim();
+    let (first, second) = text.split_at(text.find(" +").or(text.find(" -")).unwrap_or(text.len()));
+    let second = if second.is_empty() { Some(SignedDuration::ZERO) } else { span(second.trim()) };
 
-    let days = days
-        .unwrap_or("0")
-        .parse::<i32>()
-        .ok()
-        .map(|days| SignedDuration::from_hours(24 * i64::from(days)));
-    let total = days.zip(rest).and_then(|(days, rest)| days.checked_add(rest));
+    let total = span(first).zip(second).and_then(|(first, second)| first.checked_add(second));
     let total = total.filter(|total| total.as_secs().unsigned_abs() <= DURATION_MAX);
     let total = total.ok_or_else(|| is_not(cell, "a duration such as 1.5s or 2 days 03:00:00"))?;
     Ok(Duration { seconds: total.as_secs(), nanos: total.subsec_nanos() })
+}
+
+/// `None` also where jiff's reading is one of two. `1,500s` may have thousands, and the minus of
+/// `-1 day, 23:00:00` may belong only to the day.
+fn span(text: &str) -> Option<SignedDuration> {
+    let has_comma = text.matches(',').count() > text.matches(", ").count();
+    let after_days = text.split_once("day").map_or("", |(_, rest)| rest.trim_start_matches('s'));
+    if has_comma || text.ends_with("ago") || (text.starts_with('-') && !after_days.is_empty()) {
+        return None;
+    }
+    let with_days =
+        || text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok();
+    text.parse().ok().or_else(with_days)
 }
 
 /// As `2026-12-27`. Spreadsheets and pandas may add midnight.
@@ -103,10 +121,9 @@ pub(super) fn fit_of_day_first(cell: &str) -> Option<Fit> {
 
 /// The date at the start of a cell, and the text after it. Fails if the date has two readings.
 fn date<'a>(cell: &'a str, style: &Style) -> Result<Option<(Date, &'a str)>, Flaw> {
-    if cell.bytes().take(4).all(|byte| byte.is_ascii_digit()) {
-        return Ok(
-            parse(&YEAR_FIRST, cell).and_then(|(parts, rest)| Some((parts.to_date().ok()?, rest)))
-        );
+    let has_year_first = cell.bytes().take(4).all(|byte| byte.is_ascii_digit());
+    if has_year_first && let Some((parts, rest)) = parse(&YEAR_FIRST, cell) {
+        return Ok(parts.to_date().ok().map(|date| (date, rest)));
     }
 
     let formats = match style.is_day_first.map(Fit::Only).or_else(|| fit_of_day_first(cell)) {
@@ -117,7 +134,7 @@ fn date<'a>(cell: &'a str, style: &Style) -> Result<Option<(Date, &'a str)>, Fla
             return Err(is_not(cell, remedy));
         }
     };
-    let Some(day) = day(formats, cell).or_else(|| day(&MONTH_NAMES, cell)) else { return Ok(None) };
+    let Some(day) = day(formats, cell).or_else(|| named_day(cell)) else { return Ok(None) };
     if day.has_short_year {
         let reading = format_args!("{} may be {}", shown(cell), day.date);
         style.confirm(Doubt::ShortYears, reading)?;
@@ -149,13 +166,51 @@ fn day<'a>(formats: &[&str], cell: &'a str) -> Option<Day<'a>> {
     Some(Day { date: parts.to_date().ok()?, has_short_year, rest })
 }
 
+/// A date with the name of its month, such as `3. Dez. 2026` or `Thursday, December 3rd, 2026`.
+fn named_day(cell: &str) -> Option<Day<'_>> {
+    let weekday = parse(&["%A", "%a"], cell);
+    let mut rest = weekday.as_ref().map_or(cell, |(_, rest)| rest);
+    let mut words = Vec::new();
+    while words.len() < 3 {
+        rest = rest.trim_start_matches(|mark: char| mark.is_whitespace() || ",./-".contains(mark));
+        let digits = rest.find(|next: char| !next.is_ascii_digit()).unwrap_or(rest.len());
+        let letters = rest.find(|next: char| !next.is_alphabetic()).unwrap_or(rest.len());
+        let (word, after) = rest.split_at(digits.max(letters));
+        if !FILLERS.iter().any(|filler| filler.eq_ignore_ascii_case(word)) {
+            words.push(word);
+        }
+        rest = after;
+    }
+
+    let (day_of_month, name, year) = match words[..] {
+        [name, day, year] if month(name).is_some() => (day, name, year),
+        [year, name, day] if year.len() == 4 => (day, name, year),
+        _ => (words[0], words[1], words[2]),
+    };
+    let in_numbers = format!("{day_of_month}/{}/{year}", month(name)?);
+    let Day { date, has_short_year, .. } = day(&DAY_FIRST, &in_numbers)?;
+
+    let has_weekday = weekday.is_none_or(|(parts, _)| parts.weekday() == Some(date.weekday()));
+    has_weekday.then_some(Day { date, has_short_year, rest })
+}
+
+/// The number of the only month whose name begins with this word.
+fn month(word: &str) -> Option<usize> {
+    let word = word.to_lowercase();
+    let fits =
+        |names: &str| word.len() >= 3 && names.split(' ').any(|name| name.starts_with(&word));
+    let mut fitting = (1..).zip(MONTHS).filter(|(_, names)| fits(names));
+    fitting.next().filter(|_| fitting.next().is_none()).map(|(number, _)| number)
+}
+
 /// The time of day after a date, and the text after it. Without a time, it is midnight.
 fn clock(text: &str) -> Option<(Time, &str)> {
     if text.is_empty() {
         return Some((Time::midnight(), ""));
     }
-    let formats = if text.contains(['M', 'm']) { &CLOCKS_12 } else { &CLOCKS_24 };
-    let (parts, rest) = parse(formats, text.trim_start_matches(['T', 't', ',', ' ']))?;
+    let text = text.strip_prefix(" at ").unwrap_or(text).trim_start_matches(['T', 't', ',', ' ']);
+    let formats = if text.contains(['A', 'a', 'P', 'p']) { &CLOCKS_12 } else { &CLOCKS_24 };
+    let (parts, rest) = parse(formats, text)?;
 
     // jiff would turn a leap second into the second before it.
     (!text.contains(":60")).then_some((parts.to_time().ok()?, rest.trim_start()))
@@ -163,7 +218,7 @@ fn clock(text: &str) -> Option<(Time, &str)> {
 
 /// In seconds.
 fn offset(zone: &str) -> Option<i32> {
-    if matches!(zone, "" | "Z" | "z" | "UTC") {
+    if matches!(zone, "" | "Z" | "z" | "UTC" | "GMT") {
         return Some(0);
     }
     let mut parsed = ["%:::z", "%z"].iter().map(|format| BrokenDownTime::parse(format, zone));

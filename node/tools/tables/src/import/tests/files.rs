@@ -5,6 +5,7 @@ use encoding_rs::{UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 use super::{Style, read, table};
 use crate::Row;
+use crate::import::Doubt;
 
 /// The cells of each note, with `-` for unset ones; or the error.
 fn notes(style: Style, file: impl AsRef<[u8]>) -> String {
@@ -50,7 +51,11 @@ fn each_way_to_save_a_table_gives_the_same_rows() {
         format!("sep=:\r\n{}", plain.replace(',', ":")),
         plain.replace(',', ", "),
         plain.replace(',', " , "),
+        plain.replace(',', "  ,"),
         format!("Notes of December\n\n{plain}"),
+        format!("Notes, by day, of December\n{plain}"),
+        format!("Made,by,Ann\n\n{plain}"),
+        format!("Text\n{plain}"),
         format!("Notes,,\nMade by,Ann\n{plain}"),
         format!("# key, text, and cents: 3 rows\r\n{}", plain.replace(',', ";")),
         json.into(),
@@ -98,6 +103,25 @@ fn a_byte_order_mark_or_a_flag_names_the_encoding_and_no_byte_is_replaced() {
     ] {
         let error = notes(Style::default(), file);
         assert!(error.starts_with(start) && error.contains("--encoding"), "{error}");
+    }
+}
+
+#[test]
+fn a_line_for_people_is_no_row_until_a_flag_confirms_it() {
+    let table = table(Kind::Map, "string", "t.Note", 0);
+    let count = |accepted: &[Doubt], line: &str| {
+        let style = Style { accepted: accepted.into(), ..Style::default() };
+        let rows = read(&table, style, format!("key,text\na,b\n{line}\n").as_bytes());
+        rows.map(|rows| rows.len()).map_err(|error| error.to_string())
+    };
+
+    for line in ["Key,Text", "# checked,Ann", "---,---", "Total,2"] {
+        let error = count(&[], line).unwrap_err();
+        assert!(error.starts_with("f:3: ") && error.ends_with("--accept odd-rows"), "{error}");
+        assert_eq!(count(&[Doubt::OddRows], line), Ok(2));
+    }
+    for line in ["#1001,a", "key,a", "total,2", "b,Total"] {
+        assert_eq!(count(&[], line), Ok(2), "{line}");
     }
 }
 
@@ -163,6 +187,9 @@ fn cells_of_postgresql_and_of_spreadsheets_are_understood() {
         ("span", "100:00:00", "360000s"),
         ("span", "2 days 03:00:00", "183600s"),
         ("span", "1 day", "86400s"),
+        ("span", "1 day, 2:00:00", "93600s"),
+        ("span", "P1DT2H", "93600s"),
+        ("span", "1 day -02:00:00", "79200s"),
         ("span", "-00:00:01.5", "-1.500s"),
         ("span", "-315576000000.999999999s", "-315576000000.999999999s"),
         ("time", "9999-12-31T23:59:59.999999999Z", "9999-12-31T23:59:59.999999999Z"),
@@ -193,6 +220,7 @@ fn a_cell_that_is_ambiguous_or_out_of_range_is_refused() {
             &["0044-03-15 00:00:00+00 BC", "2026-01-02 03:04 PM", "46023", "2016-12-31 23:59:60Z"],
         ),
         ("span", &["1 mon", "1:30", "5", "1,500s", "1 day 2 hours ago", "s"]),
+        ("span", &["-1 days 02:00:00", "-1 day, 23:00:00", "P1M"]),
         ("texts", &["{a,NULL}", "{{a},{b}}", "{a,}", "[],\"flag\":true"]),
     ] {
         for text in texts {

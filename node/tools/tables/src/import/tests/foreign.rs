@@ -40,6 +40,7 @@ fn style(flags: &str) -> Style {
             ("date-order", order) => style.is_day_first = Some(order == "dmy"),
             ("decimal-comma", is) => style.has_decimal_comma = Some(is == "true"),
             ("quotes", is) => style.has_quotes = Some(is == "true"),
+            ("trim", is) => style.is_padded = Some(is == "true"),
             ("delimiter", text) => style.delimiter = text.bytes().next(),
             ("skip-lines", count) => style.skipped_lines = count.parse().unwrap(),
             ("accept", name) => {
@@ -160,7 +161,15 @@ fn a_cell_with_two_readings_is_refused_until_the_named_flag_confirms_it() {
         ("key,weight\n1,1234567890123456800", "accept=rounding", "1|1.2345678901234568e18"),
         ("key,weight\n1,1e-400", "accept=rounding", "1|0.0"),
         ("key,ratio\n1,1234567.89", "accept=rounding", "1|1234567.9"),
-        (r#"{"key":1,"extra":{"a":"x","\u0061":"y"}}"#, "accept=last-member", r#"1|{"a":"y"}"#),
+        ("key,amount\n1,1.234 €", "decimal-comma", "1|1234"),
+        ("key,amount,due\n1,1.234,27.12.2026", "decimal-comma", "1|1234|2026-12-27"),
+        ("key,fee\n1,$5 MAD", "accept=currencies", "1|5|MAD"),
+        ("key,fee\n1,₹5 EUR", "accept=currencies", "1|5|EUR"),
+        ("key,note\n1, a\n2, b", "trim", "1|a / 2|b"),
+        ("key,note\n1, a\n2, b", "trim=false", "1| a / 2| b"),
+        ("key,note\n1,a\n2, \"b\"", "trim", "1|a / 2|b"),
+        ("\"key\",\"note\"\n1,\"a\n2,b\n3,24\"", "quotes", "1|a\n2,b\n3,24"),
+        ("key,note\n1,\"a\n2,\"\"\n3,24\"", "quotes", "1|a\n2,\"\n3,24"),
         ("key,due\n1,01/02/2026", "date-order=dmy", "1|2026-02-01"),
         ("key,due\n1,1/2/29\n2,1/13/30", "accept=short-years", "1|2029-01-02 / 2|1930-01-13"),
         ("key\tnote\n1\t\"a\n2\tb\n3\t24\"", "quotes=false", "1|\"a / 2|b / 3|24\""),
@@ -169,6 +178,31 @@ fn a_cell_with_two_readings_is_refused_until_the_named_flag_confirms_it() {
     ] {
         refuses("", file, &format!("--{}", flag.split('=').next().unwrap()));
         reads(flag, file, result);
+    }
+}
+
+#[test]
+fn a_member_that_comes_twice_in_a_cell_is_refused() {
+    refuses("", r#"{"key":1,"extra":{"a":"x","\u0061":"y"}}"#, "'a' appears twice");
+}
+
+#[test]
+fn a_leading_space_is_text_unless_its_whole_column_has_one() {
+    reads("", "key,note\n1, a\n2,b", "1| a / 2|b");
+    reads("", "key,count\n1, 2", "1|2");
+    refuses("header=key,note delimiter=,", "1, a", "--trim");
+    reads("header=key,note delimiter=, trim", "1, \"a, b \" ", "1|a, b ");
+}
+
+#[test]
+fn a_number_can_have_the_separators_of_any_country() {
+    for cell in ["-1 234,50", "−1\u{202f}234,50 €", "-1\u{a0}234.50", "-1'234.50", "-1’234.50"]
+    {
+        reads("", &format!("key;amount\n1;{cell}"), "1|-1234.50");
+    }
+    reads("", "key;count;fee\n1 000;+25\u{a0}000;CHF 1'234.50", "1000|25000|1234.50|CHF");
+    for cell in ["1 23", "12 34,50", "1 234'567", "5,-", "1 234.567,8"] {
+        refuses("", &format!("key;amount\n1;{cell}"), "f:2: column amount");
     }
 }
 
@@ -211,11 +245,36 @@ fn the_operator_is_told_how_a_file_is_read() {
 
 #[test]
 fn a_month_can_have_its_name() {
-    for day in ["3 Dec 2026", "03-DEC-2026", "3 December 2026", "Dec 3, 2026", "December 3 2026"] {
+    for day in [
+        "3 Dec 2026",
+        "03-DEC-2026",
+        "03DEC2026",
+        "3/Dec/2026",
+        "2026-Dec-03",
+        "Dec. 3, 2026",
+        "December 3 2026",
+        "Thursday, December 3rd, 2026",
+        "Thu, 03 Dec 2026",
+        "3. Dezember 2026",
+        "3 déc. 2026",
+        "3 de diciembre de 2026",
+    ] {
         reads("", &one("due", day), "1|2026-12-03");
         reads("", &one("made", &format!("{day}, 8:30 PM +0100")), "1|2026-12-03T19:30:00Z");
     }
-    for day in ["Dec 2026", "3 Dec", "3 Dec 202", "31 Nov 2026", "13/1/-2026", "2026-12-273"] {
+    reads("", &one("made", "Sept 3, 2026 at 08:30:00 GMT"), "1|2026-09-03T08:30:00Z");
+    for day in [
+        "Fri, 3 Dec 2026",
+        "3 jui 2026",
+        "3 Decx 2026",
+        "Dec Dec 2026",
+        "Dec 2026",
+        "3 Dec",
+        "3 Dec 202",
+        "31 Nov 2026",
+        "13/1/-2026",
+        "2026-12-273",
+    ] {
         refuses("accept=short-years", &one("due", day), "not a date");
     }
 }
