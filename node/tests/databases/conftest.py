@@ -16,7 +16,7 @@ sys.path.append(str(Path(__file__).parents[1] / "installed"))
 from shell import PATIENCE_S, ROOT, commands, run, until
 
 PAGE = "docs/operating/import.md"
-FOLLOW = commands(PAGE)["Keep it current"]
+FOLLOW = commands(PAGE)["A copy in PostgreSQL"]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 BALSA = Path(os.environ.get("BALSA_BINARY") or TARGET / "debug/balsa").absolute()
 

@@ -1,9 +1,9 @@
-"""The page "Moving from PostgreSQL", with transfers and kills beside its live copy."""
+"""The section "Moving from PostgreSQL", with transfers and kills beside its live copy."""
 
 from pathlib import Path
 
-from conftest import FOLLOW, PAGE, background, query, section, sh
-from shell import ROOT, until
+from conftest import FOLLOW, background, query, section, sh
+from shell import until
 
 TRANSFERS = """while :; do
     balsa call Bank/Transfer \
@@ -37,7 +37,6 @@ def follow_until_killed(fault):
 def test_a_service_moves_in_and_back():
     # In UTC, a time without a zone could not shift. Here 02:30 is even missing on one of the days.
     query("postgres", "ALTER ROLE test SET timezone = 'America/New_York'")
-    assert FOLLOW in (ROOT / PAGE).with_name("follow.md").read_text()
     for heading in "The old database", "The module", "Import", "Compare", "A report":
         section(heading)
     section("A database for dashboards")
