@@ -7,7 +7,7 @@ use balsa_protocol::command::{self as pb, TrialVerdict};
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::peer::operate_response::Done;
 
-use crate::invariant::Verdict;
+use crate::invariant::InvariantCheck;
 use crate::score::{Score, shortened};
 use crate::{Candidate, Figures, Urgency, words};
 
@@ -54,7 +54,7 @@ pub struct Review {
     /// For how long the migrations would stop the module's calls; 0: there is no estimate.
     pub pause_ms: u64,
     /// What the candidate's invariant says after the migrations. Its message is users' data.
-    pub invariant: Option<Verdict>,
+    pub invariant: Option<InvariantCheck>,
     /// What the activation and its work have done on the copy.
     pub figures: Figures,
 }
