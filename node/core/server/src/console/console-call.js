@@ -13,6 +13,8 @@ import {
 /** @import { Method } from "./console-status.js" */
 
 const MESSAGES_SHOWN = 200;
+/** Types in `places`. */
+const [BYTES, REQUEST, RESPONSE] = [1, 2, 3];
 
 /**
  * `open` is the method on the page, and `method` the one that was called last. `user` is a made-up
@@ -100,25 +102,22 @@ function response(method) {
 /**
  * Converts the strings in fields with bytes. Bytes that are not text are `base64:...`. All else
  * stays as it was typed: parsing would round large numbers, and hide a repeated field.
- * @type {(json: string, names: string[], convert: (text: string) => string) => string}
+ * @type {(json: string, places: Record<string, number>, type: number,
+ *   convert: (text: string) => string) => string}
  */
-function converted(json, names, convert) {
+function converted(json, places, type, convert) {
   JSON.parse(json);
-  /** @type {string[]} The current member of each open object. */
-  const path = [];
+  /** @type {number[]} The types of the open objects. */
+  const open = [];
   return json.replace(/("[^"\\]*(?:\\.[^"\\]*)*")\s*(:)?|[{}\s]/g, (token, text, colon) => {
-    if (token === "{") path.push("");
-    else if (token === "}") path.pop();
-    else if (colon) path[path.length - 1] = jsonName(JSON.parse(text));
-    else if (text && path.some((name) => names.includes(name))) {
-      return JSON.stringify(convert(JSON.parse(text)));
-    }
+    if (token === "{") open.push(type);
+    else if (token === "}") type = open.pop() ?? 0;
+    else if (colon) type = places[`${open.at(-1)}.${JSON.parse(text)}`] ?? places[`${open.at(-1)}`];
+    else if (text && type === BYTES) return JSON.stringify(convert(JSON.parse(text)));
     return token.trim();
   });
 }
 
-/** @param {string} name */
-const jsonName = (name) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
 /** @param {string} text */
 const fromText = (text) =>
   text.startsWith("base64:") ? text.slice(7) : base64(encode(text));
@@ -132,18 +131,18 @@ async function call() {
   const method = latest.methods.find((it) => it.name === state.open);
   if (state.running || !method) return;
   state.method = method.name;
-  const names = (state.asText && method.bytes) || [];
+  const places = (state.asText && method.places) || {};
   const text = /** @type {HTMLTextAreaElement} */ ($("#request")).value;
   /** @type {(isWell: boolean, outcome: string) => void} */
   const say = (isWell, outcome) => Object.assign(state, { isWell, outcome });
   /** @param {string} json It has 64-bit integers in quotes, so parsing changes none. */
   const add = (json) => {
-    const text = JSON.stringify(JSON.parse(converted(json, names, toText)), null, 2);
+    const text = JSON.stringify(JSON.parse(converted(json, places, RESPONSE, toText)), null, 2);
     state.messages = [...state.messages, text.slice(0, TEXT_SHOWN)].slice(-MESSAGES_SHOWN);
   };
   let message;
   try {
-    message = converted(text.trim() || "{}", names, fromText);
+    message = converted(text.trim() || "{}", places, REQUEST, fromText);
   } catch (error) {
     return say(false, `The request is not JSON: ${/** @type {Error} */ (error).message}`);
   }

@@ -24,7 +24,8 @@ import { plural } from "./console-text.js";
  * @typedef {{ module: string, text: string, detail?: string, stalled?: boolean, doneRows?: string,
  *   totalRows?: string, remainingMs?: string, pauseMs?: string }} Task
  * @typedef {{ name: string, module: string, query?: boolean, streaming?: boolean,
- *   clientStreaming?: boolean, example?: string, bytes?: string[] }} Method
+ *   clientStreaming?: boolean, example?: string, bytes?: string[],
+ *   places?: Record<string, number> }} Method
  * @typedef {{ name: string, version?: string, index: number | string, timeMs: number | string,
  *   proposedBy?: string, activated?: { fromVersion?: string, warning?: string },
  *   refused?: { reason?: string }, dropped?: boolean, trial?: Trial }} Activation

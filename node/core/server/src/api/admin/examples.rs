@@ -1,10 +1,10 @@
 //! Methods with example requests, for the console.
 
-use std::collections::BTreeMap;
-
 use balsa_engine::wasm::{Method, MethodKind};
 use balsa_protocol::admin as pb;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor};
+
+use super::bytes_places::BytesPlaces;
 
 /// Bytes of names in one example. Descriptors can be large.
 const NAMES_BYTES_MAX: usize = 4096;
@@ -13,20 +13,19 @@ const DEPTH_MAX: usize = 8;
 
 /// Describes a method of the module called `module`.
 pub(super) fn describe(module: &str, method: &Method) -> pb::Method {
-    let mut example = Example { room: NAMES_BYTES_MAX, bytes: BTreeMap::new() };
-    let request = example.message(&method.descriptor.input(), &[]);
-    // The response needs no example, only the names of its `bytes` fields.
-    example.room = NAMES_BYTES_MAX;
-    example.message(&method.descriptor.output(), &[]);
-    let bytes = example.bytes.into_iter().filter_map(|(name, has_bytes)| has_bytes.then_some(name));
+    let request = method.descriptor.input();
+    let example = Example { room: NAMES_BYTES_MAX }.message(&request, &[]);
+    let bytes = BytesPlaces::of(request, method.descriptor.output());
+
     pb::Method {
         name: method.path.trim_start_matches('/').to_owned(),
         module: module.to_owned(),
         query: method.kind == MethodKind::Query,
         streaming: method.streaming,
         client_streaming: method.client_streaming,
-        example: request,
-        bytes: bytes.collect(),
+        example,
+        bytes: bytes.names.into_iter().collect(),
+        places: bytes.types.into_iter().collect(),
     }
 }
 
@@ -34,8 +33,6 @@ pub(super) fn describe(module: &str, method: &Method) -> pb::Method {
 struct Example {
     /// Bytes left for names.
     room: usize,
-    /// Names of fields, and whether all fields of that name are `bytes`.
-    bytes: BTreeMap<String, bool>,
 }
 
 impl Example {
@@ -66,8 +63,6 @@ impl Example {
             Kind::Message(entry) if entry.is_map_entry() => entry.map_entry_value_field().kind(),
             kind => kind,
         };
-        let has_bytes = self.bytes.entry(field.json_name().to_owned()).or_insert(true);
-        *has_bytes &= kind == Kind::Bytes;
         Some(match &kind {
             Kind::Message(inner) if outer.contains(&inner) || outer.len() == DEPTH_MAX => {
                 return None;
@@ -152,7 +147,7 @@ mod tests {
             ..Default::default()
         })
         .unwrap();
-        let mut example = Example { room: NAMES_BYTES_MAX, bytes: BTreeMap::new() };
+        let mut example = Example { room: NAMES_BYTES_MAX };
         let json = example.message(&pool.get_message_by_name("t.M0").unwrap(), &[]);
         assert!(serde_json::from_str::<serde_json::Value>(&json).unwrap()["f1"][0].is_object());
         assert!(json.len() < 20_000, "{json}");

@@ -4,6 +4,7 @@
 //! otherwise, it needs a firewall or a NetworkPolicy. [`Sessions`] of the console
 //! can use the port for clients.
 
+mod bytes_places;
 mod examples;
 mod perf_map;
 mod rows;
