@@ -38,18 +38,26 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     Ok(if ok { Exit::Ok } else { Exit::No })
 }
 
+/// Whether the command was told where to go, but not to an HTTP port. A node's container or machine
+/// may have variables for other commands, and those must not fail its probe.
+pub(super) fn lacks_address(session: &Session<'_>) -> bool {
+    let global = &session.global;
+    let is_probe = node::is_named_here() && !global.has_destination_flag();
+    global.local_dir.is_none() && global.has_address() && !is_probe
+}
+
 fn address(args: &Args, session: &Session<'_>) -> Result<String, Error> {
     if let Some(http) = &args.http {
         return Ok(http.clone());
     }
-    let dir = session.global.local_dir.as_deref();
-    if dir.is_none() && session.global.has_address() {
+    if lacks_address(session) {
         return Err(Error::Usage(
             "this command asks a node's HTTP port, but --endpoints, --peers and --socket (or their \
              variables) name other listeners; add --http, or use `balsa status`",
         ));
     }
 
+    let dir = session.global.local_dir.as_deref();
     if let Some(local) = Endpoints::in_file(PROBES_FILE_NAME, dir, &session.terminal.directory)? {
         return Ok(local.list[0].to_string());
     }

@@ -295,11 +295,7 @@ fn expect_flags_of(command: &Command, session: &mut Session<'_>) -> Result<(), E
             (&["timeout"], "this command asks the node at --http")
         }
         // It fails, so the address is not ignored.
-        Command::Health(_)
-            if session.global.local_dir.is_none() && session.global.has_address() =>
-        {
-            return Ok(());
-        }
+        Command::Health(_) if health::lacks_address(session) => return Ok(()),
         Command::Health(_) => (&["dir", "timeout"], "this command asks a node's HTTP port"),
         _ => return Ok(()),
     };

@@ -134,6 +134,13 @@ async fn operators_find_the_socket_of_this_machines_node(cluster: &mut Cluster) 
         let ran = run(command).await;
         assert!(ran.out.contains(says), "{ran:?}");
     }
+    for variable in ["BALSA_ENDPOINTS", "BALSA_SOCKET"] {
+        let mut probe = program();
+        probe.arg("health").current_dir(cluster.dir()).env(variable, "unix:absent.sock");
+        probe.env("BALSA_CONFIG", cluster.nodes[0].config()).env("BALSA_NODE__NAME", "balsa-0");
+        let ran = run(probe).await;
+        assert!(ran.out.contains("[+]"), "{variable}: {ran:?}");
+    }
     let (peer, socket) =
         (cluster.nodes[0].peer_address(), cluster.nodes[0].socket().display().to_string());
     for listener in [["--peers", &peer], ["--socket", &socket]] {
