@@ -25,15 +25,6 @@ pub enum Found {
     Log { after: u64, end: LogPosition },
 }
 
-/// What an operator expects of the end of an archive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
-    /// The cluster has no later commands.
-    Newest,
-    /// The cluster may have gone on with another archive.
-    Finished,
-}
-
 struct Check<'a> {
     observer: &'a mut dyn Observer,
     report: Report,
@@ -52,9 +43,9 @@ pub fn archive(archive: &Archive, engine: Option<Engine>, observer: &mut dyn Obs
 
 /// Does what a restore of the archive's end does, in temporary files. It needs a thread that can
 /// run modules.
-pub fn restore(archive: &Archive, end: End, engine: Engine, observer: &mut dyn Observer) -> Report {
+pub fn restore(archive: &Archive, engine: Engine, observer: &mut dyn Observer) -> Report {
     let mut check = Check::new(observer);
-    let restored = check.restore(archive, end, engine);
+    let restored = check.restore(archive, engine);
     check.passes(restored);
     check.report
 }
@@ -101,17 +92,15 @@ impl<'a> Check<'a> {
         Ok(Found::Backup { cluster_id: header.cluster_id, contents: contents.into() })
     }
 
-    fn restore(&mut self, archive: &Archive, end: End, engine: Engine) -> Result<(), Error> {
+    fn restore(&mut self, archive: &Archive, engine: Engine) -> Result<(), Error> {
         let history = archive.history_of_meant_cluster(None)?;
-        match archive.doubt_of_end(history)? {
-            None => {}
-            Some(doubt) if end == End::Finished => self.report.warnings.push(doubt.to_string()),
-            Some(_) if archive.grows(history)? => {
-                let why = "not all nodes are known to share this archive. The leader writes here \
-                           now, but a restore needs `--until`; see `balsa status`";
-                self.report.warnings.push(why.into());
+        if let Some(doubt) = archive.doubt_of_end(history)? {
+            if !archive.grows(history)? {
+                return Err(doubt);
             }
-            Some(doubt) => return Err(doubt),
+            let why = "not all nodes are known to share this archive. The leader writes here now, \
+                       but a restore needs `--until`; see `balsa status`";
+            self.report.warnings.push(why.into());
         }
 
         let mut scratch = Scratch::new(engine)?;

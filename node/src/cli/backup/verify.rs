@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use balsa_archive::seal::Keys;
 use balsa_archive::store::Place;
-use balsa_archive::verify::{self, End, Found, Report};
+use balsa_archive::verify::{self, Found, Report};
 use balsa_archive::{Archive, History};
 use balsa_engine::clock::wall_clock_ms;
 use balsa_protocol::ids::hex;
@@ -54,14 +54,13 @@ fn check_archive(
     // Before the files are listed, since their check can take hours.
     let now_ms = wall_clock_ms();
     let (archive, engine) = (Archive::open(place, keys, place::WAIT)?, engine()?);
-    let expected = if args.max_age == Some(Duration::MAX) { End::Finished } else { End::Newest };
     let mut report = on_a_deep_stack(|| {
         let (reading, deep) = (&mut Reading::on(terminal), args.deep.then(|| engine.clone()));
         let mut report = verify::archive(&archive, deep, reading);
         if report.problems.is_empty() {
-            let restored = verify::restore(&archive, expected, engine, reading);
-            report.problems.extend(restored.problems);
-            report.warnings.extend(restored.warnings);
+            let Report { problems, warnings } = verify::restore(&archive, engine, reading);
+            report.problems.extend(problems);
+            report.warnings.extend(warnings);
         }
         report
     });

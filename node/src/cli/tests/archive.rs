@@ -240,19 +240,19 @@ fn an_archive_fails_if_a_restore_would_ask_which_cluster_is_meant() {
 }
 
 #[test]
-fn an_archive_that_its_cluster_has_left_passes_as_a_finished_one() {
+fn a_finished_archive_fails_while_it_is_marked_as_unshared() {
     let dir = tempfile::tempdir().unwrap();
     let mut recorder = Recorder::begin(dir.path(), "a");
     recorder.puts("a");
     let verified = on(dir.path(), "backup verify @ --max-age any -o json").run().json();
     let cluster = verified["contents"][0]["cluster_id"].as_str().unwrap();
-    fs::write(dir.path().join(format!("{cluster}.unshared")), "").unwrap();
+    let mark = dir.path().join(format!("{cluster}.unshared"));
+    fs::write(&mark, "").unwrap();
 
-    let verify = |age| on(dir.path(), &format!("backup verify @ -o json --max-age {age}")).run();
-    let current = verify("1000y");
-    assert!(current.exits(Exit::No).text().contains("may have later commands"));
-    let finished = verify("any").json();
-    assert!(finished["warnings"].to_string().contains("restore with `--until"), "{finished}");
+    let verify = || on(dir.path(), "backup verify @ -o json --max-age any").run();
+    assert!(verify().exits(Exit::No).text().contains("may have later commands"));
+    fs::remove_file(mark).unwrap();
+    verify().exits(Exit::Ok);
 }
 
 #[test]
