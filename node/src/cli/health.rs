@@ -41,9 +41,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
 /// Whether the command was told where to go, but not to an HTTP port. A node's container or machine
 /// may have variables for other commands, and those must not fail its probe.
 pub(super) fn lacks_address(session: &Session<'_>) -> bool {
-    let global = &session.global;
-    let is_probe = node::is_named_here() && !global.has_destination_flag();
-    global.local_dir.is_none() && global.has_address() && !is_probe
+    session.global.local_dir.is_none() && session.global.has_destination_flag()
 }
 
 fn address(args: &Args, session: &Session<'_>) -> Result<String, Error> {
@@ -52,8 +50,8 @@ fn address(args: &Args, session: &Session<'_>) -> Result<String, Error> {
     }
     if lacks_address(session) {
         return Err(Error::Usage(
-            "this command asks a node's HTTP port, but --endpoints, --peers and --socket (or their \
-             variables) name other listeners; add --http, or use `balsa status`",
+            "this command asks a node's HTTP port, but --endpoints, --peers and --socket name \
+             other listeners; add --http, or use `balsa status`",
         ));
     }
 

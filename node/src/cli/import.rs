@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use balsa_tables::Condition;
-use balsa_tables::import::{self, Doubt, Encoding, Options, Style, Target};
+use balsa_tables::import::{self, Doubt, Encoding, Options, Style, Target, WINDOWS_1252};
 
 use crate::common::import::{Report, doubt, pair};
 use crate::common::{Error, Exit, Session, import_dry_run};
@@ -64,6 +64,9 @@ pub(super) struct Args {
     /// Confirm a reading that an error has named; can be repeated
     #[arg(long, value_name = "READING", value_delimiter = ',', value_parser = doubt())]
     accept: Vec<Doubt>,
+    /// Fail if a cell is ambiguous, in spite of an earlier --accept [default]
+    #[arg(long = "strict", overrides_with = "accept")]
+    _strict: bool,
     /// The files have no header, and these columns; TABLE=NAMES is for one table
     #[arg(long, value_name = "NAME,...")]
     header: Vec<String>,
@@ -100,6 +103,9 @@ pub(super) struct Args {
     /// Of files without a byte order mark, such as windows-1252 or utf-16le [default: utf-8]
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
+    /// The files are in the encoding of Excel's plain CSV in Western countries
+    #[arg(long, conflicts_with = "encoding")]
+    windows_1252: bool,
     /// Remove the ' that export --spreadsheet has put before cells [default: as its manifest says]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     spreadsheet: Option<bool>,
@@ -132,7 +138,7 @@ pub(super) async fn run(args: Args, session: &mut Session<'_>) -> Result<Exit, E
             is_for_spreadsheets: args.spreadsheet,
             has_enum_labels: args.enum_labels,
             is_day_first: args.date_order.map(|it| it == "dmy"),
-            encoding: args.encoding,
+            encoding: args.encoding.or(args.windows_1252.then_some(WINDOWS_1252)),
             delimiter: args.delimiter,
             skipped_lines: args.skip_lines.unwrap_or(0),
             has_quotes: args.quotes,

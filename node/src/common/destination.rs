@@ -40,10 +40,6 @@ impl Global {
         self.socket.is_some() || !self.peers.is_empty()
     }
 
-    pub(crate) fn has_address(&self) -> bool {
-        self.has_admin_address() || !self.endpoints.is_empty()
-    }
-
     /// clap cannot check this: it misses two flags on either side of the subcommand.
     pub(crate) fn has_socket_and_peers(&self) -> bool {
         self.socket.is_some() && !self.peers.is_empty()

@@ -50,11 +50,6 @@ impl Args {
     }
 }
 
-/// Whether the environment names a node on this machine, even if its file is invalid now.
-pub(crate) fn is_named_here() -> bool {
-    Args::of_environment().config.is_some()
-}
-
 /// The configuration that `BALSA_CONFIG` names. A node keeps running when its file becomes invalid,
 /// so probes and clients must not fail then.
 pub(crate) fn configured_here() -> Option<Config> {

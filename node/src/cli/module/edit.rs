@@ -43,6 +43,9 @@ pub(crate) struct Args {
     /// Confirm a reading that an error has named; can be repeated
     #[arg(long, value_name = "READING", value_delimiter = ',', value_parser = doubt())]
     accept: Vec<Doubt>,
+    /// Fail if a cell is ambiguous, in spite of an earlier --accept [default]
+    #[arg(long = "strict", overrides_with = "accept")]
+    _strict: bool,
     /// Times without a zone are in UTC
     #[arg(long)]
     utc: bool,

@@ -290,6 +290,17 @@ fn health_asks_the_first_node_of_the_local_cluster() {
 }
 
 #[test]
+fn strict_withdraws_only_the_readings_that_were_accepted_before_it() {
+    let accepts = |flags: &str| {
+        let line = format!("balsa import shop rows.csv {flags}");
+        let parsed = <super::Args as clap::Parser>::try_parse_from(line.split(' ')).unwrap();
+        format!("{parsed:?}").contains("Rounding")
+    };
+    assert!(accepts("--strict --accept rounding --accept currencies"));
+    assert!(!accepts("--accept rounding --strict"));
+}
+
+#[test]
 fn an_unavailable_cluster_is_exit_code_3_with_the_reason() {
     let cluster = FakeCluster::answering(|_| Err(refuse_for_long(Code::Unavailable, "NO_LEADER")));
     let ran = Shell::on(&cluster, &["put", "k", "v"]).run().exits(Exit::Unavailable);

@@ -48,7 +48,7 @@ use std::fs::File;
 use std::io::{self, Seek};
 use std::path::PathBuf;
 
-pub use encoding_rs::Encoding;
+pub use encoding_rs::{Encoding, WINDOWS_1252};
 use serde::Serialize;
 
 use self::check::{Check, Checked};
