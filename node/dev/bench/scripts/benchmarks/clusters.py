@@ -200,6 +200,14 @@ class Balsa(Cluster):
         port = str(self.clients[0])
         return [[self.binary, "up", "--dir", self.directory, "--port", port, *self.flags]]
 
+    def settings(self) -> str:
+        """A balsa.toml with the addresses of the nodes."""
+        lines = ["[cluster]", f"replicas = {len(NODES)}", "[node]"]
+        for kind, offset in [("client", 0), ("peer", 1), ("http", 80)]:
+            places = [f"{self.addresses[node]}:{self.clients[node] + offset}" for node in NODES]
+            lines.append(f"{kind}_addr = {json.dumps(places)}")
+        return "\n".join(lines)
+
     def keep_history(self, is_needed: bool) -> None:
         if is_needed != self.has_history:
             request = json.dumps({"changes": 10_000 if is_needed else 0})

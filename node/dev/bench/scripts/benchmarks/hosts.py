@@ -6,7 +6,6 @@ the delay of a login, and removes the node and its files when the connection end
 
 import argparse
 import contextlib
-import json
 import os
 import re
 import shlex
@@ -105,11 +104,7 @@ class RemoteBalsa(Remote, Balsa):
         return [[*serve, f"--name=balsa-{node}"] for node in NODES]
 
     def config(self) -> str:
-        lines = ["[cluster]", f"replicas = {len(NODES)}", "[node]"]
-        for kind, offset in [("client", 0), ("peer", 1), ("http", 80)]:
-            places = [f"{self.addresses[node]}:{self.clients[node] + offset}" for node in NODES]
-            lines.append(f"{kind}_addr = {json.dumps(places)}")
-        return "\n".join(lines)
+        return self.settings()
 
 
 class RemoteEtcd(Remote, Etcd):

@@ -17,7 +17,7 @@ from typing import Protocol
 from rig import Failure, until
 
 from .clusters import CHECKPOINT_SECONDS, NODES, Balsa, run, say, scratch, started
-from .postgres import PRIMARY, PROGRAMS, start_postgres
+from .postgres import PROGRAMS, start_postgres
 from .report import Figures
 
 SOURCES = Path(__file__).resolve().parents[2] / "lines"
@@ -199,7 +199,7 @@ class InPostgres:
     @contextlib.contextmanager
     def connect(self) -> Iterator[Sell]:
         """A connection is one psql, so that both systems have the same callers."""
-        command = [f"{PROGRAMS}/psql", "-XAt", "--set=ON_ERROR_STOP=1", PRIMARY]
+        command = [f"{PROGRAMS}/psql", "-XAt", "--set=ON_ERROR_STOP=1", self.postgres.connection()]
         pipe = subprocess.PIPE
         with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as psql:
 

@@ -11,16 +11,16 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from rig import LOOPBACK
+
 from .clusters import NODES, PORT, run, say, scratch, stat
 from .report import Figures
 
 PROGRAMS = Path("target/postgres/usr/lib/postgresql/15/bin").absolute()
 PORTS = [PORT + 100 * node + 20 for node in NODES]
-PRIMARY = f"host=127.0.0.1 port={PORTS[0]} user=bench dbname=postgres"
 # It refuses to run as root.
 USER = "nobody" if os.getuid() == 0 else None
 SETTINGS = {
-    "listen_addresses": "127.0.0.1",
     "unix_socket_directories": "",
     "max_wal_size": "4GB",
     "jit": "off",
@@ -67,7 +67,12 @@ class Postgres:
         self.settings = {**SETTINGS, "shared_buffers": f"{buffers_mib}MB"}
         self.directory, self.accounts = Path(directory).absolute(), accounts
         self.log = self.directory / "log"
+        self.addresses = [LOOPBACK for _ in NODES]
         self.servers: list[subprocess.Popen[bytes]] = []
+
+    def connection(self, node: int = 0) -> str:
+        """How a client reaches a server, by default the primary."""
+        return f"host={self.addresses[node]} port={PORTS[node]} user=bench dbname=postgres"
 
     def spawn(self, program: str, node: int, *options: str) -> subprocess.Popen[bytes]:
         command = [f"{PROGRAMS}/{program}", "-D", f"{self.directory}/{node}", *options]
@@ -81,6 +86,7 @@ class Postgres:
 
     def serve(self, node: int) -> None:
         settings = {**self.settings, "port": PORTS[node], "cluster_name": f"node{node}"}
+        settings["listen_addresses"] = self.addresses[node]
         flags = [f"--{name}={value}" for name, value in settings.items()]
         self.servers.append(self.spawn("postgres", node, *flags))
 
@@ -90,7 +96,7 @@ class Postgres:
         self.start_node(0, "initdb", "--username=bench", "--auth=trust", "--locale=C")
         self.wait(lambda: "ready to accept connections" in self.log.read_text())
         for node in self.nodes[1:]:
-            self.start_node(node, "pg_basebackup", "-d", PRIMARY, "-R", "--checkpoint=fast")
+            self.start_node(node, "pg_basebackup", "-Rd", self.connection(), "--checkpoint=fast")
         self.wait_for_standbys()
         self.psql(f"--set=accounts={self.accounts}", f"--file={Path(__file__).with_name(schema)}")
 
@@ -107,7 +113,11 @@ class Postgres:
             time.sleep(0.1)
 
     def psql(self, *options: str) -> str:
-        return run(f"{PROGRAMS}/psql", "-XAtq", "--set=ON_ERROR_STOP=1", *options, PRIMARY)
+        options = ("-XAtq", "--set=ON_ERROR_STOP=1", *options)
+        return run(f"{PROGRAMS}/psql", *options, self.connection())
+
+    def wait_for_primary(self) -> None:
+        self.wait(lambda: not subprocess.call([f"{PROGRAMS}/pg_isready", "-qd", self.connection()]))
 
     def wait_for_standbys(self) -> None:
         """Until all are part of the quorum, and have applied what is written now."""
@@ -135,7 +145,7 @@ class Postgres:
             *(f"{PROGRAMS}/pgbench", "--no-vacuum", "--protocol=prepared", f"--file={script}"),
             *(f"--client={in_flight}", f"--time={WARMUP_SECONDS + seconds + 1}"),
             *("--log", f"--log-prefix={self.directory}/transactions"),
-            *(f"--define=high={time.time_ns()}", PRIMARY),
+            *(f"--define=high={time.time_ns()}", self.connection()),
         )
         [log] = self.directory.glob("transactions.*")
         figures = figures_of(log.read_text(), seconds)

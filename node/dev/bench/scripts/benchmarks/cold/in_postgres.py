@@ -8,7 +8,7 @@ from pathlib import Path
 
 from ..clusters import scratch
 from ..pods import within
-from ..postgres import PRIMARY, PROGRAMS, USER, Postgres
+from ..postgres import PROGRAMS, USER, Postgres
 from ..report import Figures
 from . import disks
 from .groups import Groups
@@ -35,7 +35,7 @@ class Limited(Postgres):
         self.groups = groups.paths
         for node in self.nodes:
             self.serve(node)
-        self.wait(lambda: not subprocess.call([f"{PROGRAMS}/pg_isready", "-qd", PRIMARY]))
+        self.wait_for_primary()
         self.wait_for_standbys()
 
 

@@ -24,14 +24,6 @@ SOURCES = {
 WASM = "tpcc.wasm"
 # The trial of a new version is skipped, because it would check all rows before each deployment.
 CONFIG = f"""
-[cluster]
-replicas = 3
-
-[node]
-client_addr = {{clients}}
-peer_addr = {{peers}}
-http_addr = {{probes}}
-
 [storage]
 cache_bytes = "{CACHE_MIB} MiB"
 
@@ -68,19 +60,19 @@ class Nodes(Balsa):
 
     def __init__(self, directory: Path) -> None:
         super().__init__(str(directory))
-        ports = {
-            "clients": self.clients,
-            "peers": [port + 1 for port in self.clients],
-            "probes": self.probes,
-        }
-        lists = {name: [f"127.0.0.1:{port}" for port in each] for name, each in ports.items()}
-        (directory / "balsa.toml").write_text(CONFIG.format(**lists))
+        (directory / "balsa.toml").write_text(self.settings())
+
+    def settings(self) -> str:
+        return super().settings() + CONFIG
 
     def serve(self, stack: contextlib.ExitStack) -> None:
         """Starts the nodes, and waits until the module is active and has no background task."""
         started(stack, self)
-        self.wait("the module is deployed", lambda: all(map(self.has_deployed, NODES)))
+        self.wait_until_deployed()
         self.wait("the file of endpoints exists", Path(self.directory, "endpoints").exists)
+
+    def wait_until_deployed(self) -> None:
+        self.wait("the module is deployed", lambda: all(map(self.has_deployed, NODES)))
 
     def has_deployed(self, node: int) -> bool:
         metrics = self.ask(node, "/metrics")
@@ -146,11 +138,14 @@ class InBalsa:
         self.directory = Path(scratch(stack))
         copy(loaded, self.directory)
         os.sync()
-        self.nodes = Nodes(self.directory)
+        self.nodes = self.new_nodes(stack)
         self.nodes.serve(stack)
         # The nodes are busy until they have read their state into the cache.
         self.nodes.settle(0)
         self.leader = self.nodes.leader()
+
+    def new_nodes(self, stack: contextlib.ExitStack) -> Nodes:
+        return Nodes(self.directory)
 
     def target(self) -> list[str]:
         if not self.nodes.leads(self.leader):

@@ -5,12 +5,11 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 import sys
 from pathlib import Path
 
 from ..clusters import NODES, run, say, scratch
-from ..postgres import PORTS, PRIMARY, PROGRAMS, USER, Postgres
+from ..postgres import PORTS, PROGRAMS, USER, Postgres
 from .sample import Transaction
 from .side import CACHE_MIB, Size, copy, kept, rows
 
@@ -29,8 +28,6 @@ SETTINGS = {
     "enable_seqscan": "off",
     # This leaves out errors, and so the orders that are meant to roll back.
     "log_min_messages": "log",
-    # Only standbys read this setting.
-    "primary_conninfo": PRIMARY,
 }
 # One server loads the rows, and keeps little of its log.
 WHILE_LOADING = {
@@ -43,18 +40,12 @@ PREWARM = """select sum(pg_prewarm(oid)) from pg_class
     where relnamespace = 'public'::regnamespace and relkind in ('r', 'i')"""
 
 
-def servers(stack: contextlib.ExitStack, directory: Path, settings: dict[str, str]) -> Postgres:
-    """Servers that are not started yet."""
+def set_up(stack: contextlib.ExitStack, postgres: Postgres, settings: dict[str, str]) -> None:
+    """For servers that are not started yet. They stop when the stack closes."""
     if USER:
-        shutil.chown(directory, USER)
-    postgres = Postgres(str(directory), 0, CACHE_MIB)
+        shutil.chown(postgres.directory, USER)
     postgres.settings |= settings
     stack.callback(postgres.stop)
-    return postgres
-
-
-def wait_for_primary(postgres: Postgres) -> None:
-    postgres.wait(lambda: not subprocess.call([f"{PROGRAMS}/pg_isready", "-qd", PRIMARY]))
 
 
 def prepare(keep: Path, size: Size) -> Path:
@@ -64,9 +55,10 @@ def prepare(keep: Path, size: Size) -> Path:
         files = rows(keep, size)
         say(f"PostgreSQL: loading {files}")
         with contextlib.ExitStack() as stack:
-            postgres = servers(stack, directory, WHILE_LOADING)
+            postgres = Postgres(str(directory), 0, CACHE_MIB)
+            set_up(stack, postgres, WHILE_LOADING)
             postgres.start_node(0, "initdb", "--username=bench", "--auth=trust", "--locale=C")
-            wait_for_primary(postgres)
+            postgres.wait_for_primary()
             postgres.psql(f"--command=\\cd '{files}'", f"--file={SQL}/tables.sql")
             # After a clean shutdown, a copy of the directory can be a primary or a standby.
             server = postgres.servers.pop()
@@ -88,18 +80,24 @@ class InPostgres:
 
         say("starting PostgreSQL")
         cycle = {"checkpoint_timeout": f"{max(seconds, SHORTEST_CYCLE_SECONDS)}s"}
-        self.postgres = servers(stack, directory, SETTINGS | cycle)
+        self.postgres = self.new_servers(stack, directory)
+        # Only standbys read this setting.
+        source = {"primary_conninfo": self.postgres.connection()}
+        set_up(stack, self.postgres, SETTINGS | cycle | source)
         self.postgres.serve(0)
-        wait_for_primary(self.postgres)
+        self.postgres.wait_for_primary()
         for node in NODES[1:]:
             self.postgres.serve(node)
         self.postgres.wait_for_standbys()
         self.postgres.psql(f"--file={SQL}/functions.sql")
-        for port in PORTS:
-            run(f"{PROGRAMS}/psql", "-X", f"--command={PREWARM}", f"{PRIMARY} port={port}")
+        for node in NODES:
+            run(f"{PROGRAMS}/psql", "-X", f"--command={PREWARM}", self.postgres.connection(node))
+
+    def new_servers(self, stack: contextlib.ExitStack, directory: Path) -> Postgres:
+        return Postgres(str(directory), 0, CACHE_MIB)
 
     def target(self) -> list[str]:
-        return ["--postgres", f"--address=127.0.0.1:{PORTS[0]}"]
+        return ["--postgres", f"--address={self.postgres.addresses[0]}:{PORTS[0]}"]
 
     def pids(self) -> list[int]:
         return [server.pid for server in self.postgres.servers]

@@ -5,8 +5,9 @@ import contextlib
 import json
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import TypeVar
 
 from .. import postgres
 from ..clusters import output, run, say, scratch
@@ -22,6 +23,12 @@ IDLE_SECONDS = 2
 IDLE_RATE = 200
 # The warm-up and the load at half the rate each last this part of the measured window.
 SHORT_PART = 1 / 5
+
+S = TypeVar("S", bound=Side)
+
+
+def short_seconds(seconds: int) -> int:
+    return max(IDLE_SECONDS, round(seconds * SHORT_PART))
 
 
 def command(side: Side, size: Size, seconds: int, *options: str) -> list[str]:
@@ -47,34 +54,44 @@ def window(name: str, side: Side, size: Size, seconds: int) -> Figures:
     return figures
 
 
+def per_minute(figures: Figures) -> float:
+    """New orders. As in the specification, the orders that are meant to roll back count too."""
+    return float(figures["NewOrder"]["per_second"] * 60)
+
+
+def report_window(name: str, figures: Figures) -> None:
+    say(
+        f"{name}: {per_minute(figures):.0f} new orders a minute, {figures['cpu_us']:.0f} µs of CPU"
+        f" for a transaction, {figures['checkpoints']} checkpoints"
+    )
+    if not figures["checkpoints"]:
+        say(f"{name}: this rate is too high, because the window was too short for a checkpoint")
+
+
 def check_orders(name: str, stored: int, loads: list[Figures]) -> None:
     acknowledged = sum(load["acknowledged_orders"] for load in loads)
     if stored != acknowledged:
         sys.exit(f"error: {name} has stored {stored} new orders, but acknowledged {acknowledged}")
 
 
+def check_rows(name: str, side: Side, first_ids: int, loads: list[Figures]) -> None:
+    say(f"{name}: checking the stored orders and the consistency conditions")
+    check_orders(name, side.next_order_ids() - first_ids, loads)
+    side.check_conditions()
+    say(f"{name}: all checks have passed")
+
+
 def one_run(name: str, side: Side, size: Size, seconds: int) -> Figures:
-    short_seconds = max(IDLE_SECONDS, round(seconds * SHORT_PART))
     first_ids = side.next_order_ids()
     idle = send(side, size, IDLE_SECONDS, f"--rate={IDLE_RATE}", "--only-order-status")
     side.begin_cycle()
-    warmup = send(side, size, short_seconds)
+    warmup = send(side, size, short_seconds(seconds))
     full = window(name, side, size, seconds)
-    # As in the specification, the orders that are meant to roll back count too.
-    per_minute = full["NewOrder"]["per_second"] * 60
-    say(
-        f"{name}: {per_minute:.0f} new orders a minute, {full['cpu_us']:.0f} µs of CPU for a"
-        f" transaction, {full['checkpoints']} checkpoints"
-    )
-    if not full["checkpoints"]:
-        say(f"{name}: this rate is too high, because the window was too short for a checkpoint")
-    half = send(side, size, short_seconds, f"--rate={round(full['per_second'] / 2)}")
+    report_window(name, full)
+    half = send(side, size, short_seconds(seconds), f"--rate={round(full['per_second'] / 2)}")
 
-    say(f"{name}: checking the stored orders and the consistency conditions")
-    check_orders(name, side.next_order_ids() - first_ids, [warmup, full, half])
-    side.check_conditions()
-    say(f"{name}: all checks have passed")
-    return {"per_minute": per_minute, "idle": idle, "half": half, "full": full}
+    check_rows(name, side, first_ids, [warmup, full, half])
+    return {"per_minute": per_minute(full), "idle": idle, "half": half, "full": full}
 
 
 def start(stack: contextlib.ExitStack, name: str, keep: Path, size: Size, seconds: int) -> Side:
@@ -84,6 +101,15 @@ def start(stack: contextlib.ExitStack, name: str, keep: Path, size: Size, second
 
 
 def measure(args: argparse.Namespace) -> Iterator[Figures]:
+    return all_runs(args, start, one_run)
+
+
+def all_runs(
+    args: argparse.Namespace,
+    start: Callable[[contextlib.ExitStack, str, Path, Size, int], S],
+    one_run: Callable[[str, S, Size, int], Figures],
+) -> Iterator[Figures]:
+    """The results of `one_run` so far, by size and system."""
     names = [name for side, name in NAMES.items() if side in args.tpcc_sides]
     if PEER in names and not ("postgres" in args.against and postgres.install()):
         names.remove(PEER)
