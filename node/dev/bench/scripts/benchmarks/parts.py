@@ -21,6 +21,7 @@ from . import (
     threads,
     transfers,
 )
+from .equal import orders, stores
 from .report import Figures, Tables, listing, table
 from .tpcc import runs as tpcc
 
@@ -28,6 +29,7 @@ ROUNDS = "{rounds} rounds"
 SHORT = "{rounds} rounds of {seconds} s"
 LONG = "{rounds} rounds of {long_seconds} s"
 ACCOUNTS = ", {accounts} accounts"
+EQUAL = "; each server has {equal_cpu} % of a core"
 
 
 class Part(NamedTuple):
@@ -47,6 +49,10 @@ PARTS = {
     ),
     "shop": Part(["shop"], shop.measure, shop.tables, SHORT + ", {customers} customers"),
     "tpcc": Part(["tpcc"], tpcc.measure, tpcc.tables, "One run of {tpcc_seconds} s for each row"),
+    "equal-rates": Part(["equal-rates"], stores.measure, stores.tables, SHORT + EQUAL),
+    "equal-tpcc": Part(
+        ["equal-tpcc"], orders.measure, orders.tables, "One run of {tpcc_seconds} s a row" + EQUAL
+    ),
     "transfers": Part(transfers.LOADS, transfers.measure, transfers.tables, LONG + ACCOUNTS),
     "grown": Part(["grown"], grown.measure, grown.tables, "{minute_seconds} s a row" + ACCOUNTS),
     "fairness": Part(["fairness"], fairness.measure, fairness.tables),
@@ -83,4 +89,5 @@ PAGE = [
     *("shop", "tpcc", "board", middle.LOAD, "threads", "grown", "fairness", archive.RATE),
     *("get-1", "put-1", "stream-3", "put-watched", "live", "busy-pages", "failover"),
     *("etcd-txn", "etcd-range", "memory", "wasm", "calls", "effects"),
+    *("equal-rates", "equal-tpcc"),
 ]

@@ -1,0 +1,1 @@
+"""Benchmarks in which each server has the same CPU limit and its own network namespace."""
