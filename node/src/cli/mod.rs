@@ -155,7 +155,7 @@ enum Command {
     Backup(backup::Args),
     /// Write the rows of modules as tables, for PostgreSQL, DuckDB or a spreadsheet
     Export(export::Args),
-    /// Import rows from CSV or JSON lines into a module; run it again to resume
+    /// Import rows from CSV or JSON into a module; run it again to resume
     Import(import::Args),
     /// Restore a backup or an archive into an empty data directory, to begin a new cluster
     Restore(restore::Args),

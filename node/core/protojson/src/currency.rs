@@ -8,7 +8,7 @@ const MULTIPLIERS: &str = "hundred thousand grand lakh crore mio mln mrd tsd tkr
     milli millo millón milio milia milj milhõ billion trillion kilo mega micro keur meur teur";
 
 /// Whether the text is a code such as `EUR`, a sign such as `€`, or a name such as `gold coins`.
-pub(super) fn is_currency(text: &str) -> bool {
+pub fn is_currency(text: &str) -> bool {
     (is_code(text) || is_sign(text) || is_name(text)) && !text.split(' ').any(is_multiplier)
 }
 

@@ -23,6 +23,7 @@ mod write;
 
 use prost_reflect::{Kind, MessageDescriptor};
 
+pub use currency::is_currency;
 pub use parts::InParts;
 pub use plain::{Plain, has_uuid_option, plain_decimal};
 pub use plan::{Plan, Plans, Room};

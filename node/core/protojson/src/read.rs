@@ -434,7 +434,24 @@ fn integer<T: TryFrom<i128> + fmt::Display>(json: &Json, [min, max]: [T; 2]) -> 
         _ => None,
     };
     let number = number.and_then(|number| T::try_from(number).ok());
-    number.ok_or_else(|| Wrong::expected(format_args!("a whole number from {min} to {max}")))
+    let expected = || Wrong::expected(format_args!("a whole number from {min} to {max}"));
+    let number = number.ok_or_else(expected)?;
+
+    if may_be_rounded(json) {
+        return Err(Wrong::expected(
+            "plain digits or a string, since a point or an exponent can round a number this large",
+        ));
+    }
+    Ok(number)
+}
+
+/// The parser makes a double of a number with a point or an exponent. From 2^53 on, one double
+/// stands for several integers.
+fn may_be_rounded(json: &Json) -> bool {
+    const EXACT_END: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+
+    let Json::Number(number) = json else { return false };
+    number.is_f64() && number.as_f64().is_some_and(|double| double.abs() >= EXACT_END)
 }
 
 /// The exact value of `12`, `12.0` or `1.2e1`.

@@ -62,9 +62,18 @@ fn numbers_come_back_unchanged() {
     }
     assert_eq!(encode(r#"{"f":3.4028235e38}"#).unwrap()[1..], f32::MAX.to_le_bytes());
     assert_eq!(
-        echo(r#"{"i":"-9.223372036854775807e18","u":1e19}"#),
+        echo(r#"{"i":"-9.223372036854775807e18","u":"1e19"}"#),
         r#"{"i":"-9223372036854775807","u":"10000000000000000000"}"#
     );
+}
+
+#[test]
+fn an_integer_that_the_parser_may_have_rounded_is_refused() {
+    for number in ["9007199254740993.0", "-9007199254740993e0", "1.234567890123456789e18"] {
+        let error = encode(&format!(r#"{{"i":{number}}}"#)).unwrap_err();
+        assert!(error.contains("plain digits or a string"), "{error}");
+    }
+    assert_eq!(echo(r#"{"i":9007199254740991.0}"#), r#"{"i":"9007199254740991"}"#);
 }
 
 #[test]

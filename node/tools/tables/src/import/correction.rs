@@ -180,7 +180,9 @@ impl Correction {
             if encoder.table.columns[at].source == Source::Currency && cells.get(at - 1).is_none() {
                 return Err(Flaw::new("a currency needs an amount").in_column(name));
             }
-            let checked = doubts::of_currency(encoder.table, at, &cells, &self.style);
+            let cell = cells.get(at).unwrap_or_default();
+            let checked = doubts::of_code(&encoder.table.columns[at], cell, &self.style)
+                .and_then(|()| doubts::of_currency(encoder.table, at, &cells, &self.style));
             checked.map_err(|flaw| flaw.in_column(name))?;
         }
         let mut value = Vec::new();

@@ -181,7 +181,8 @@ impl Csv {
     }
 
     /// Fails if each line of a cell would be a whole row, were the cell's quotes text. Two stray
-    /// quotes would merge those rows into one.
+    /// quotes would merge those rows into one. A line with too many cells counts, since a program that
+    /// leaves stray quotes does not protect delimiters either.
     pub(super) fn check_stray_quotes(&self, record: &Cells) -> Result<(), Flaw> {
         let last = record.count() - 1;
         for at in (0..=last).filter(|at| !self.has_escapes && record.is_quoted(*at)) {
@@ -191,7 +192,7 @@ impl Csv {
 
             let count = |text: &str| text.bytes().filter(|byte| *byte == self.delimiter).count();
             let mut rows = middle.split(LINE_ENDS).filter(|row| !row.is_empty());
-            if count(start) == last - at && count(end) == at && rows.all(|row| count(row) == last) {
+            if count(start) >= last - at && count(end) >= at && rows.all(|row| count(row) >= last) {
                 let flaw = Flaw::new("the quotes enclose lines that look like rows");
                 return Err(flaw.in_column(at + 1).with_remedy(QUOTES_REMEDY));
             }

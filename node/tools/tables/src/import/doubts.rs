@@ -1,6 +1,6 @@
 //! Cells with two readings. Each is an error that names the flags which choose a reading.
 
-use balsa_protojson::Plain;
+use balsa_protojson::{Plain, is_currency};
 use prost_reflect::{EnumDescriptor, Kind};
 
 use super::cells::Cells;
@@ -96,6 +96,9 @@ impl<'a> Doubts<'a> {
                 seen.padded.add(!is_quoted && cell.starts_with(' '), line, cell);
             }
 
+            if !from.is_export() {
+                of_code(column, cell, self.style).map_err(|flaw| flaw.in_column(&column.name))?;
+            }
             of_text(column, cell, is_quoted, self.style, from)
                 .and_then(|()| of_currency(self.table, at, cells, self.style))
                 .and_then(|()| seen.check_number(column, cell, self.style, from))
@@ -235,6 +238,16 @@ fn of_enum(of: &EnumDescriptor, cell: &str) -> Option<Flaw> {
 fn is_named_number(column: &Column, cell: &str) -> bool {
     let Source::Field(field) = &column.source else { return false };
     cell.parse().ok().and_then(|number| field.kind().as_enum()?.get_value(number)).is_some()
+}
+
+/// A currency in a column of its own that may be mistyped, or may scale its amount like `kEUR`.
+pub(super) fn of_code(column: &Column, cell: &str, style: &Style) -> Result<(), Flaw> {
+    if column.source != Source::Currency || cell.is_empty() || is_currency(cell) {
+        return Ok(());
+    }
+    let reading =
+        format_args!("{} is no plain code such as EUR, and would be the currency", shown(cell));
+    style.confirm(Doubt::Currencies, reading)
 }
 
 /// A sign that may not be that of the amount's currency, or a currency that no amount keeps.

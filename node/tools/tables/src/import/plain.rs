@@ -48,6 +48,11 @@ pub(super) fn money(
             Plain::read_money(&decimal(amount, style)?, &cell::text(currency))
                 .ok_or_else(|| is_not(amount, Plain::Money.expected()))
         }
+        (None, None) if amount.contains(char::is_alphabetic) => Err(is_not(
+            amount,
+            "an amount with a code of three capitals, such as 12.50 EUR; write any other currency \
+             in the column that ends in _currency",
+        )),
         (None, None) => Err(Flaw::new(format!(
             "{} has no currency; fill the column that ends in _currency, or write it like 12.50 \
              EUR. The type for an amount alone is Decimal",
@@ -72,12 +77,25 @@ fn with_currency(amount: &str, currency: &str, style: &Style) -> Result<String, 
 
 /// Of the signs, only that of the euro stands for one currency.
 fn split_currency(cell: &str) -> (&str, Option<&str>) {
-    let is_code = |text: &str| text.len() == 3 && text.bytes().all(|it| it.is_ascii_uppercase());
-    match (cell.rsplit_once(char::is_whitespace), cell.split_once(char::is_whitespace)) {
-        (Some((amount, code)), _) if is_code(code) => (amount, Some(code)),
-        (_, Some((code, amount))) if is_code(code) => (amount, Some(code)),
-        _ => (cell, cell.contains('€').then_some("EUR")),
+    match split_code(cell) {
+        Some((amount, code)) => (amount.trim(), Some(code)),
+        None => (cell, cell.contains('€').then_some("EUR")),
     }
+}
+
+/// The amount and the code of `12.50 EUR`, `12.50EUR` or `EUR 12.50`.
+fn split_code(cell: &str) -> Option<(&str, &str)> {
+    let is_code = |text: &str| text.len() == 3 && text.bytes().all(|it| it.is_ascii_uppercase());
+    let is_edge = |it: char| it.is_whitespace() || it.is_ascii_digit();
+    let last = cell.split_at_checked(cell.len().saturating_sub(3));
+    let last = last.filter(|(amount, code)| is_code(code) && amount.ends_with(is_edge));
+    let first = cell.split_at_checked(3).map(|(code, amount)| (amount, code));
+    last.or(first.filter(|(amount, code)| is_code(code) && amount.starts_with(is_edge)))
+}
+
+/// Whether the text of an amount has a code such as `EUR`.
+pub(super) fn has_code(cell: &str) -> bool {
+    split_code(cell.trim()).is_some()
 }
 
 /// With all its decimals. PostgreSQL's type `money` prints `-$1,234.50`.

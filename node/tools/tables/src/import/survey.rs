@@ -7,7 +7,7 @@ use super::cells::Cells;
 use super::reader::Reader;
 use super::shape::{Shape, Syntax};
 use super::spelling::shown;
-use super::{Doubt, Flaw, Style, numbers, times};
+use super::{Doubt, Flaw, Style, numbers, plain, times};
 use crate::{Column, Table, Type};
 
 /// What one cell says about a question with two answers.
@@ -75,6 +75,7 @@ pub(super) fn style(
             } else if asks_comma && numbers::is_number(column) {
                 commas.add(numbers::fit_of_comma(cell), line, &column.name, cell);
                 is_localized |= numbers::currency_sign(cell).is_some_and(|sign| sign != '$');
+                is_localized |= !reader.is_export() && plain::has_code(cell);
             } else if is_dated(column) {
                 let is_dotted = times::is_dotted(cell);
                 let evidence = if is_dotted { &mut dotted_days } else { &mut days_first };
@@ -106,7 +107,7 @@ pub(super) fn style(
 
     // Databases, and programs that put commas between cells, write decimal points. A comma in such
     // a file may belong to one column of formatted money, so it decides nothing for other cells.
-    // But a file with `5 €` or `27.12.2026` may come from a German spreadsheet, even with commas.
+    // But `5 €`, `5 EUR` or `27.12.2026` may come from a German spreadsheet, even with commas.
     let has_points = reader.is_export() || reader.has_commas() || flags.has_escapes == Some(true);
     let is_unclear = match comma {
         Some(has_comma) => has_comma && has_points,

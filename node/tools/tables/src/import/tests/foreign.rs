@@ -155,6 +155,14 @@ fn a_cell_with_two_readings_is_refused_until_the_named_flag_confirms_it() {
         ("key,amount\n1,\"1,234\"", "decimal-comma=false", "1|1234"),
         ("key,amount\n1,$5\n2,5 €", "accept=currencies", "1|5 / 2|5"),
         ("key,fee,fee_currency\n1,£5,EUR", "accept=currencies", "1|5|EUR"),
+        ("key,fee,fee_currency\n1,5,kEUR", "accept=currencies", "1|5|kEUR"),
+        ("key,fee,fee_currency\n1,5,\"TEUR\"", "accept=currencies", "1|5|TEUR"),
+        (r#"{"key":1,"fee":5,"fee_currency":"eur"}"#, "accept=currencies", "1|5|eur"),
+        ("key,fee\n1,1.234 EUR", "decimal-comma", "1|1234|EUR"),
+        ("key,fee\n1,USD 1.234", "decimal-comma=false", "1|1.234|USD"),
+        ("key,note\n1,\"a\n2,b, c\n3,24\"", "quotes", "1|a\n2,b, c\n3,24"),
+        ("key,note\n1,\"a, b\n2,24\"", "quotes", "1|a, b\n2,24"),
+        ("key,note\n1,\"a\n2,b, 24\"", "quotes", "1|a\n2,b, 24"),
         ("key,fee\n1,$3 JPY", "accept=currencies", "1|3|JPY"),
         ("key,fee,fee_currency\n1,,EUR", "accept=currencies", "1"),
         ("key,weight\n1,0.12345678901234567891", "accept=rounding", "1|0.12345678901234568"),
@@ -345,6 +353,9 @@ fn spreadsheets_and_pandas_have_a_way_in() {
         ("", "amount", "-($5)", "not a decimal number"),
         ("", "count", "$12.00", "not a whole number"),
         ("", "fee", "$5", "has no currency"),
+        ("", "fee", "5 eur", "three capitals"),
+        ("", "fee", "5kEUR", "three capitals"),
+        ("", "fee", "INR.500", "three capitals"),
         ("", "due", "27.12.26", "--accept short-years"),
         ("date-order=dmy", "due", "12/27/2026", "not a date"),
         ("", "due", "2026-12-27 08:30", "not a date"),
@@ -388,6 +399,17 @@ fn a_huge_line_is_refused_before_it_is_parsed() {
 #[test]
 fn a_sign_that_fits_its_currency_needs_no_flag() {
     reads("", "key,fee,fee_currency\n1,$3.00,USD\n2,5 EUR ,", "1|3|USD / 2|5|EUR");
+}
+
+#[test]
+fn a_code_needs_no_space_beside_its_amount() {
+    reads("", "key,fee\n1,12.50EUR\n2,USD3", "1|12.50|EUR / 2|3|USD");
+}
+
+#[test]
+fn an_export_keeps_any_currency_and_lines_that_look_like_rows() {
+    let file = "key,note,fee,fee_currency,_stored\n1,\"a,b,c,d\n2,e\",1.234,kEUR,";
+    reads("", file, "1|a,b,c,d\n2,e|1.234|kEUR");
 }
 
 #[test]
