@@ -10,6 +10,9 @@ use crate::error::file_error;
 use crate::seal::{self, Keys, Opened};
 use crate::store::{OnOutage, Place, Store};
 
+/// Memory that a read takes before its bytes have arrived, since a length may be damaged.
+const RESERVED_BYTES_MAX: u64 = 1024 * 1024;
+
 pub struct Input {
     pub(crate) place: String,
     /// Of the plain content, if that is known.
@@ -64,7 +67,7 @@ impl Input {
 
     /// The next bytes; fewer only at the end.
     pub(crate) fn next(&mut self, count: u64) -> Result<Vec<u8>, Error> {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(count.min(RESERVED_BYTES_MAX) as usize);
         let read = (&mut self.content).take(count).read_to_end(&mut bytes);
         read.map(|_| bytes).map_err(file_error("read", &self.place))
     }

@@ -27,6 +27,8 @@ struct WatchedFile {
     file: Box<dyn File>,
     disk: WatchedDisk,
     unsynced_bytes: AtomicU64,
+    /// Those that the last `begin_write_back` has begun to write.
+    begun_bytes: AtomicU64,
 }
 
 impl WatchedDisk {
@@ -55,7 +57,20 @@ impl WatchedDisk {
     }
 
     fn file(&self, file: Box<dyn File>) -> Box<dyn File> {
-        Box::new(WatchedFile { file, disk: self.clone(), unsynced_bytes: AtomicU64::new(0) })
+        Box::new(WatchedFile {
+            file,
+            disk: self.clone(),
+            unsynced_bytes: AtomicU64::new(0),
+            begun_bytes: AtomicU64::new(0),
+        })
+    }
+}
+
+impl WatchedFile {
+    /// Runs an operation that may wait until so many bytes are on the disk.
+    fn watch_writing<T>(&self, bytes: u64, operation: impl FnOnce() -> T) -> T {
+        let extra = Duration::from_millis(bytes / SLOW_BYTES_PER_MS);
+        self.disk.watch_since(Instant::now() + extra, operation)
     }
 }
 
@@ -114,8 +129,15 @@ impl File for WatchedFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        let extra_ms = self.unsynced_bytes.swap(0, Ordering::Relaxed) / SLOW_BYTES_PER_MS;
-        self.disk.watch_since(Instant::now() + Duration::from_millis(extra_ms), || self.file.sync())
+        let unsynced = self.unsynced_bytes.swap(0, Ordering::Relaxed);
+        let begun = self.begun_bytes.swap(0, Ordering::Relaxed);
+        self.watch_writing(begun + unsynced, || self.file.sync())
+    }
+
+    fn begin_write_back(&self) -> io::Result<()> {
+        let unsynced = self.unsynced_bytes.swap(0, Ordering::Relaxed);
+        let begun = self.begun_bytes.swap(unsynced, Ordering::Relaxed);
+        self.watch_writing(begun + unsynced, || self.file.begin_write_back())
     }
 
     fn write_back(&self, offset: u64, bytes: u64) -> io::Result<()> {

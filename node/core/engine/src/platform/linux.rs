@@ -160,24 +160,15 @@ impl Platform for Linux {
         let _ = fadvise(file, start, NonZero::new(end - start), Advice::DontNeed);
     }
 
-    #[allow(unsafe_code, reason = "`rustix` and `nix` have no safe function for this call")]
     fn write_back(&self, file: &File, offset: u64, bytes: u64) -> io::Result<()> {
         let flags =
             SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER;
-        let (offset, bytes) = (offset.cast_signed(), bytes.cast_signed());
-        // SAFETY: the call gets numbers only, and the file is open.
-        if unsafe { libc::sync_file_range(file.as_raw_fd(), offset, bytes, flags) } == 0 {
-            return Ok(());
-        }
-        let error = io::Error::last_os_error();
-        match error.kind() {
-            // This system does not have the call, or does not allow it.
-            ErrorKind::Unsupported | ErrorKind::InvalidInput | ErrorKind::PermissionDenied => {
-                Ok(())
-            }
-            // A failed write is reported only once, so the next `sync` would not know of it.
-            _ => Err(error),
-        }
+        sync_file_range(file, offset, bytes, flags)
+    }
+
+    fn begin_write_back(&self, file: &File) -> io::Result<()> {
+        // A length of 0 means up to the end.
+        sync_file_range(file, 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE)
     }
 
     fn is_data_loss(&self, error: &io::Error) -> bool {
@@ -212,6 +203,22 @@ impl Platform for Linux {
         let machine = machine.totalram as u64 * u64::from(machine.mem_unit);
         let limits = group_limits("memory.max", ("memory", "memory.limit_in_bytes"));
         Some(limits.into_iter().fold(machine, u64::min))
+    }
+}
+
+#[allow(unsafe_code, reason = "`rustix` and `nix` have no safe function for this call")]
+fn sync_file_range(file: &File, offset: u64, bytes: u64, flags: libc::c_uint) -> io::Result<()> {
+    let (offset, bytes) = (offset.cast_signed(), bytes.cast_signed());
+    // SAFETY: the call gets numbers only, and the file is open.
+    if unsafe { libc::sync_file_range(file.as_raw_fd(), offset, bytes, flags) } == 0 {
+        return Ok(());
+    }
+    let error = io::Error::last_os_error();
+    match error.kind() {
+        // This system does not have the call, or does not allow it.
+        ErrorKind::Unsupported | ErrorKind::InvalidInput | ErrorKind::PermissionDenied => Ok(()),
+        // A failed write is reported only once, so the next `sync` would not know of it.
+        _ => Err(error),
     }
 }
 

@@ -106,6 +106,11 @@ pub trait Platform {
         Ok(())
     }
 
+    /// Begins to write all of `file` to the disk, after earlier writes. The fallback waits for all.
+    fn begin_write_back(&self, file: &File) -> io::Result<()> {
+        file.sync_data()
+    }
+
     /// Whether disks or file systems use this error for data that is lost.
     fn is_data_loss(&self, error: &io::Error) -> bool {
         matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EILSEQ))

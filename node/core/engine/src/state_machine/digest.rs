@@ -209,10 +209,18 @@ impl StateHasher {
         Self { hasher, keys: 0, bytes: 0 }
     }
 
-    pub(super) fn row(&mut self, key: &[u8], value: &[u8]) {
+    fn row(&mut self, key: &[u8], value: &[u8]) {
         self.hasher.update(&length(key)).update(key).update(&length(value)).update(value);
         self.keys += 1;
         self.bytes += (key.len() + value.len()) as u64;
+    }
+
+    /// Adds `count` rows, each encoded as in the formula. BLAKE3 is several times as fast on them
+    /// as on single rows: see [`PENDING_BYTES`].
+    pub(super) fn encoded_rows(&mut self, rows: &[u8], count: usize) {
+        self.hasher.update(rows);
+        self.keys += count as u64;
+        self.bytes += (rows.len() - count * 2 * size_of::<u32>()) as u64;
     }
 
     pub(super) fn finish(mut self) -> StateHash {

@@ -19,6 +19,7 @@
 //! [installed](super::StateMachine::install). A snapshot holds no identity: neither node id nor
 //! vote nor fence.
 
+mod compilation;
 mod decoder;
 
 use std::fmt;
@@ -30,6 +31,7 @@ use balsa_protocol::raft::{LogId, StoredMembership};
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 
+use self::compilation::Compilation;
 use super::digest::{StateHash, StateHasher};
 use super::{Options, Progress, Registry, View, load_membership};
 use crate::storage::{self, Database, Incoming, ReadView};
@@ -165,8 +167,9 @@ impl SnapshotReader {
             self.state = self.state.for_full_scan()?;
         }
         let (mut rows, mut last) = (Vec::new(), None);
+        let mut count = 0;
         self.state.each(&self.next, None, |key, value| {
-            hasher.row(key, value);
+            count += 1;
             put_bytes(&mut rows, key);
             put_bytes(&mut rows, value);
             if rows.len() < FRAME_BYTES {
@@ -176,6 +179,7 @@ impl SnapshotReader {
             ControlFlow::Break(())
         })?;
         if !rows.is_empty() {
+            hasher.encoded_rows(&rows, count);
             self.buffer.unsplit(frame(b'R', &rows));
         }
         match last {
@@ -220,7 +224,7 @@ impl Receiver {
     /// Begins to receive.
     pub fn begin(&self) -> Result<SnapshotWriter, SnapshotError> {
         Ok(SnapshotWriter {
-            engine: self.engine.clone(),
+            compilation: Compilation::new(self.engine.clone()),
             incoming: (self.incoming)()?,
             decoder: SnapshotDecoder::default(),
         })
@@ -229,7 +233,7 @@ impl Receiver {
 
 /// Receives a snapshot into a file of its own. Dropped, it leaves nothing behind.
 pub struct SnapshotWriter {
-    engine: Engine,
+    compilation: Compilation,
     incoming: Incoming,
     decoder: SnapshotDecoder,
 }
@@ -237,8 +241,10 @@ pub struct SnapshotWriter {
 impl SnapshotWriter {
     /// Takes the next bytes of the stream, cut anywhere. Writes to disk.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        let incoming = &mut self.incoming;
-        self.decoder.write(bytes, &mut |rows| Ok(incoming.insert(rows)?))
+        self.decoder.write(bytes, &mut |rows| {
+            self.compilation.begin_if_ready(&mut self.incoming, rows)?;
+            Ok(self.incoming.append(rows)?)
+        })
     }
 
     /// Whether the last frame has arrived.
@@ -251,7 +257,7 @@ impl SnapshotWriter {
     pub fn finish(mut self) -> Result<Received, SnapshotError> {
         let progress = self.decoder.finish()?.progress;
         let view = self.incoming.finish()?;
-        let registry = Registry::load(&self.engine, &view)?;
+        let registry = self.compilation.finish(&view)?;
         Ok(Received { incoming: self.incoming, progress, registry })
     }
 }

@@ -27,7 +27,7 @@ use redb::{Durability, ReadableDatabase, TableDefinition, WriteTransaction};
 
 pub(crate) use self::compaction::Offer;
 use self::compaction::{Compaction, Step, Stepped};
-use self::rows::put;
+use self::rows::{append, put};
 use super::damage::Reporter;
 use super::directory::Directory;
 use super::layer::Layer;
@@ -39,8 +39,8 @@ use super::view::{Base, open_table};
 use super::{Disk, Error, Overlay, ReadView, Report, Row, Scrubbed, Txn, io_error};
 use crate::read_ahead::{Job, ReadAhead};
 
-/// A received file is synced after so many bytes of rows. Until then, its pages take memory.
-const UNSYNCED_BYTES_MAX: u64 = 32 * 1024 * 1024;
+/// A received file is written after so many bytes of rows. Until then, its pages take memory.
+const UNWRITTEN_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 const SCRATCH_CACHE_BYTES: usize = 16 * 1024 * 1024;
 
@@ -398,10 +398,24 @@ fn begin_durable(redb: &redb::Database) -> Result<WriteTransaction, Error> {
 impl Incoming {
     /// Adds rows.
     pub fn insert(&mut self, rows: &Overlay) -> Result<(), Error> {
+        self.load(|txn| put(txn, rows.iter(), &mut || ()))
+    }
+
+    /// Adds keys with their values. Fails unless each key is greater than all earlier ones.
+    pub(crate) fn append(&mut self, rows: &[(&[u8], &[u8])]) -> Result<(), Error> {
+        self.load(|txn| append(txn, rows))
+    }
+
+    /// Commits what `write` does, which returns by how many bytes the table has grown.
+    fn load(
+        &mut self,
+        write: impl FnOnce(&WriteTransaction) -> Result<i64, Error>,
+    ) -> Result<(), Error> {
+        self.file().pages.begin_load();
         let mut txn = self.file().redb.begin_write()?;
-        let syncs = self.usage.live / UNSYNCED_BYTES_MAX;
-        self.usage = self.usage.grown(put(&txn, rows.iter(), &mut || ())?);
-        if self.usage.live / UNSYNCED_BYTES_MAX == syncs {
+        let writes = self.usage.live / UNWRITTEN_BYTES_MAX;
+        self.usage = self.usage.grown(write(&txn)?);
+        if self.usage.live / UNWRITTEN_BYTES_MAX == writes {
             txn.set_durability(Durability::None)?;
         }
         Ok(txn.commit()?)
@@ -409,6 +423,7 @@ impl Incoming {
 
     /// Makes all rows durable, and returns them.
     pub fn finish(&mut self) -> Result<ReadView, Error> {
+        self.file().pages.end_load()?;
         let nothing_more = self.file().frozen(Layer::default(), self.usage);
         Ok(ReadView::new(nothing_more.write()?.base))
     }

@@ -69,6 +69,11 @@ pub trait File: Debug + Send + Sync {
         Ok(())
     }
 
+    /// Begins to write all content to the disk, and waits only for what the last call has begun.
+    fn begin_write_back(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Advises the system to read only what is asked for, and to cache that in single pages.
     fn disable_read_ahead(&self) {}
 
@@ -200,6 +205,10 @@ impl File for fs::File {
 
     fn write_back(&self, offset: u64, bytes: u64) -> io::Result<()> {
         platform::current().write_back(self, offset, bytes)
+    }
+
+    fn begin_write_back(&self) -> io::Result<()> {
+        platform::current().begin_write_back(self)
     }
 }
 

@@ -368,6 +368,11 @@ pub fn modules() -> (Vec<u8>, Vec<u8>) {
     (vec![space::MODULE], vec![space::MODULE + 1])
 }
 
+/// Whether `key` comes after the rows of all modules, and after those of their code.
+pub(crate) fn is_after_code(key: &[u8]) -> bool {
+    key.first().is_some_and(|&first| first > space::MODULE.max(space::WASM))
+}
+
 /// Where uploads that are under way lie: start and end (not included).
 pub fn uploads() -> (Vec<u8>, Vec<u8>) {
     (vec![space::UPLOAD], vec![space::UPLOAD + 1])

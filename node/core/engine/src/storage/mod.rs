@@ -23,6 +23,7 @@ mod disk;
 mod fence;
 mod filter;
 mod gaps;
+mod gathered;
 mod hints;
 mod image;
 pub mod keys;

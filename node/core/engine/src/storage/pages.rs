@@ -14,6 +14,10 @@
 //! A crash before step 2 leaves pages that do not match their checksums. They are free, and redb
 //! writes a free page before it reads it. redb's other syncs only order its writes before that bit,
 //! as step 1 does, and are skipped.
+//!
+//! **Loading.** No start opens a file that is still being received, so its commits need not be
+//! durable. They only [gather](Gathered) their pages and start the disk. The first commit after the
+//! load has the three steps, for all pages.
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -28,6 +32,7 @@ use redb::StorageBackend;
 
 use super::damage::{Reporter, damaged};
 use super::disk::Seal;
+use super::gathered::Gathered;
 use super::pace::Pace;
 use super::stamp::{Stamp, first_sector};
 use super::sums::{self, Commit, PAGE_BYTES, Sums, SumsFile, sum};
@@ -55,6 +60,8 @@ pub(super) struct Pages {
     /// The header and the size of the file, as redb has last set them.
     pending: Mutex<Commit>,
     unsynced: Mutex<Unsynced>,
+    /// `Some` during a load. It is locked before the seal, and not while the state is written.
+    gathered: Mutex<Option<Gathered>>,
     pub(super) seal: Seal,
     pub(super) pace: Pace,
     fetched_bytes: AtomicU64,
@@ -107,6 +114,7 @@ impl Pages {
             committing: Mutex::default(),
             pending: Mutex::new(at),
             unsynced: Mutex::default(),
+            gathered: Mutex::default(),
             seal: Seal::default(),
             pace: Pace::default(),
             fetched_bytes: AtomicU64::new(0),
@@ -119,6 +127,26 @@ impl Pages {
     pub(super) fn become_state(&self, path: &Path, sums: &Path, reporter: Arc<Reporter>) {
         (*self.path.lock(), self.sums_file.lock().path) = (path.into(), sums.into());
         self.reporter.get_or_init(|| reporter);
+    }
+
+    /// Until [`end_load`](Self::end_load), a crash leaves a file that cannot be opened.
+    pub(super) fn begin_load(&self) {
+        assert!(self.reporter.get().is_none(), "each commit of the state must be durable");
+        self.gathered.lock().get_or_insert_default();
+    }
+
+    /// The next commit makes all pages durable.
+    pub(super) fn end_load(&self) -> Result<(), Error> {
+        let mut gathered = self.gathered.lock();
+        self.write_gathered(&mut gathered)?;
+        *gathered = None;
+        Ok(())
+    }
+
+    fn write_gathered(&self, gathered: &mut Option<Gathered>) -> Result<(), Error> {
+        let Some(gathered) = gathered else { return Ok(()) };
+        let _open = self.seal.check().map_err(self.failed())?;
+        gathered.write(&*self.file).map_err(self.failed())
     }
 
     /// Fails if damage was found, but only after that has been reported.
@@ -237,14 +265,25 @@ impl Pages {
     fn write(&self, offset: u64, pages: &[u8]) -> Result<(), Error> {
         self.check()?;
         self.pace.share_cpu();
-        let _open = self.seal.check().map_err(self.failed())?;
-        self.file.write_at(pages, offset).map_err(self.failed())?;
-        self.unsynced.lock().add(offset..offset + pages.len() as u64);
+        if !self.gather(offset, pages)? {
+            let _open = self.seal.check().map_err(self.failed())?;
+            self.file.write_at(pages, offset).map_err(self.failed())?;
+            self.unsynced.lock().add(offset..offset + pages.len() as u64);
+        }
         for (page, bytes) in numbered(offset, pages) {
             let sum = sum(bytes);
             self.sums.write().set(page, sum);
         }
         Ok(())
+    }
+
+    /// Adds pages to those that wait. `false` if there is no load.
+    fn gather(&self, offset: u64, pages: &[u8]) -> Result<bool, Error> {
+        let mut gathered = self.gathered.lock();
+        let Some(gathered) = &mut *gathered else { return Ok(false) };
+        let _open = self.seal.check().map_err(self.failed())?;
+        gathered.add(&*self.file, offset, pages).map_err(self.failed())?;
+        Ok(true)
     }
 
     fn resize(&self, file_bytes: u64) -> Result<(), Error> {
@@ -261,6 +300,10 @@ impl Pages {
 
     fn commit(&self, next: Commit) -> Result<(), Error> {
         self.check()?;
+        if self.gathered.lock().is_some() {
+            return self.commit_in_load(next);
+        }
+
         // Not held meanwhile: this sync takes long, and changes nothing that is read.
         drop(self.seal.check().map_err(self.failed())?);
         self.write_back().and_then(|()| self.file.sync()).map_err(self.failed())?;
@@ -281,6 +324,17 @@ impl Pages {
         let path = self.path.lock().clone();
         next.stamp().write(&*self.file, &path)?;
         *self.committed.lock() = next;
+        Ok(())
+    }
+
+    fn commit_in_load(&self, next: Commit) -> Result<(), Error> {
+        self.write_gathered(&mut self.gathered.lock())?;
+        self.file.begin_write_back().map_err(self.failed())?;
+
+        // The sequence counts only the commits in `state.sums`.
+        let _committing = self.committing.lock();
+        let mut committed = self.committed.lock();
+        *committed = Commit { sequence: committed.sequence, ..next };
         Ok(())
     }
 
@@ -309,6 +363,7 @@ impl StorageBackend for Backend {
             out.copy_from_slice(&self.0.pending.lock().header[..out.len()]);
             return Ok(());
         }
+        self.0.write_gathered(&mut self.0.gathered.lock()).map_err(io::Error::other)?;
         self.0.fetched_bytes.fetch_add(out.len() as u64, Ordering::Relaxed);
         let (fetched, has_waited) = read_ahead::timed(out.len(), || self.0.fetch(offset, out));
         let after_run = hints::after_run(offset..offset + out.len() as u64);

@@ -10,10 +10,11 @@ use super::{FORMAT, FRAME_BYTES_MAX, FRAME_HEAD, FRAME_TAIL, Header, SnapshotErr
 use crate::state_machine::Progress;
 use crate::state_machine::digest::{StateHash, StateHasher};
 use crate::storage::keys::Key;
-use crate::storage::{Overlay, Row};
 
+/// A key and its value.
+pub(super) type Pair<'a> = (&'a [u8], &'a [u8]);
 /// Gets the rows of one frame, in order of their keys.
-type TakeRows<'a> = &'a mut dyn FnMut(&Overlay) -> Result<(), SnapshotError>;
+type TakeRows<'a> = &'a mut dyn FnMut(&[Pair<'_>]) -> Result<(), SnapshotError>;
 
 /// Decodes a stream.
 pub struct SnapshotDecoder {
@@ -124,23 +125,28 @@ impl SnapshotDecoder {
         Ok(())
     }
 
-    fn rows(&mut self, mut payload: &[u8]) -> Result<Overlay, SnapshotError> {
-        let mut rows = Overlay::default();
-        while !payload.is_empty() {
-            let (key, value) = take_bytes(&mut payload)
-                .and_then(|key| Some((key, take_bytes(&mut payload)?)))
+    fn rows<'a>(&mut self, payload: &'a [u8]) -> Result<Vec<Pair<'a>>, SnapshotError> {
+        let progress_key = Key::Progress.encode();
+        let mut last_key = self.last_key.as_deref();
+        let mut rows = Vec::new();
+        let mut rest = payload;
+        while !rest.is_empty() {
+            let (key, value) = take_bytes(&mut rest)
+                .and_then(|key| Some((key, take_bytes(&mut rest)?)))
                 .ok_or(SnapshotError::Damaged("a row is cut short"))?;
-            if self.last_key.as_deref().is_some_and(|last| last >= key) {
+            if last_key.is_some_and(|last| last >= key) {
                 return Err(SnapshotError::Damaged("its rows are out of order"));
             }
-            if Key::decode(key) == Some(Key::Progress) {
+            if key == progress_key {
                 self.progress = Progress::decode(value)
                     .map_err(|_| SnapshotError::Damaged("its progress row"))?;
             }
-            self.hasher.row(key, value);
-            self.last_key = Some(key.to_vec());
-            rows.insert(Row::new(&[key], Some(value)));
+            last_key = Some(key);
+            rows.push((key, value));
         }
+
+        self.last_key = last_key.map(<[u8]>::to_vec);
+        self.hasher.encoded_rows(payload, rows.len());
         Ok(rows)
     }
 }

@@ -100,6 +100,7 @@ fn a_large_state_goes_in_many_chunks_while_writers_go_on() {
         assert_eq!(fingerprint(&receiver), sent);
         assert_ne!(fingerprint(&sender), sent);
         assert_eq!(receiver.last_applied(), Some(snapshot.last_applied()));
+        assert!(receiver.reader().registry().get("tape").is_some(), "it was compiled meanwhile");
     });
 }
 

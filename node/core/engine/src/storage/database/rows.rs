@@ -36,6 +36,17 @@ pub(super) fn put<'a>(
     Ok(growth)
 }
 
+/// Writes ascending `rows` after all stored ones, and returns by how many bytes the table has grown.
+pub(super) fn append(txn: &WriteTransaction, rows: &[(&[u8], &[u8])]) -> Result<i64, Error> {
+    let mut table = txn.open_table(STATE)?;
+    let mut cursor = table.upper_bound_mut(Bound::<&[u8]>::Unbounded)?;
+    for &(key, value) in rows {
+        cursor.insert_before(key, value)?;
+    }
+    cursor.close()?;
+    Ok(rows.iter().map(|(key, value)| row_bytes(key, value).cast_signed()).sum())
+}
+
 /// Whether `group` is a whole group of ascending keys, with no stored row among or between them.
 fn is_run(table: &Table<'_>, group: &[Change<'_>]) -> Result<bool, Error> {
     Ok(group.len() == GROUP_ROWS

@@ -131,6 +131,28 @@ fn an_install_leaves_the_old_state_or_the_new_one_after_a_fault_at_each_step() {
 }
 
 #[test]
+fn a_load_makes_no_sync_and_is_whole_after_its_install() {
+    let row = |key: u32| (key.to_be_bytes().to_vec(), vec![key as u8; 50 << (key % 10)]);
+    let rows: Rows = (0..2000).map(row).collect();
+    let pairs: Vec<_> = rows.iter().map(|(key, value)| (&key[..], &value[..])).collect();
+
+    // Without a cache, redb reads pages again that are not written yet.
+    for cache_bytes in [0, 64 << 20] {
+        let disk = SimDisk::default();
+        let mut store = Store::open_with(&disk, cache_bytes, 0).unwrap();
+        let mut incoming = store.database.incoming().unwrap();
+        let syncs = disk.syncs();
+        pairs.chunks(200).try_for_each(|frame| incoming.append(frame)).unwrap();
+        assert_eq!(disk.syncs(), syncs);
+        assert!(incoming.append(&pairs[..1]).is_err(), "the row is out of order");
+
+        incoming.finish().unwrap();
+        store.database.install(incoming).unwrap();
+        assert!(Store::open(&disk.after_power_cut(1)).unwrap().rows().unwrap() == rows);
+    }
+}
+
+#[test]
 fn a_damaged_state_is_replaced_or_still_marked_after_a_fault_at_each_step() {
     let history = history(2);
     let (start, _) = written(&history[..2]);
