@@ -118,6 +118,10 @@ impl Overlay {
 
     /// The value of `key`, or `Some(None)` if it was deleted; `None` if it was not changed.
     pub fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+        // A command that adds ascending keys looks for each one first.
+        if self.rows.last()?.key() < key {
+            return None;
+        }
         self.rows.get(key).map(Row::value)
     }
 

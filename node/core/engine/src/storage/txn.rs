@@ -12,6 +12,9 @@ use super::row_cache::RowCache;
 use super::{Error, Overlay, ReadView, Reads, Row, Trail, Visit, keys};
 use crate::wasm::{HostFault, ScanRange, State};
 
+/// After so many missing rows, a call is taken to fill an empty range, as an import does.
+const MISSES_OF_A_LOAD: u64 = 32;
+
 /// The state after the last command, and the writes of the running one.
 #[derive(Debug)]
 pub struct Txn {
@@ -215,7 +218,7 @@ impl Txn {
     /// The same for good.
     pub(crate) fn give(self, name: &str) -> Box<ModuleState> {
         let prefix = keys::state_prefix(name);
-        Box::new(ModuleState { txn: self, prefix, reads: None, trail: None })
+        Box::new(ModuleState { txn: self, prefix, misses: 0, reads: None, trail: None })
     }
 
     /// Takes what was written to `state`, which [`Txn::lend`] made.
@@ -233,6 +236,8 @@ impl Txn {
 pub struct ModuleState {
     pub(crate) txn: Txn,
     prefix: Vec<u8>,
+    /// How many searches have found no row.
+    misses: u64,
     /// What the module reads, if that is recorded.
     pub(crate) reads: Option<Reads>,
     /// What the module's migrations touch, if that is recorded.
@@ -248,6 +253,20 @@ impl ModuleState {
 
     fn full(&self, key: &[u8]) -> Vec<u8> {
         [&self.prefix, key].concat()
+    }
+
+    /// Notes that the state has no row under `key`. In a load, it also looks how far the gap
+    /// reaches, which saves the search for each later row. It does so ever more rarely, since that
+    /// is wasted on scattered keys.
+    fn note_miss(&mut self, key: Vec<u8>) -> Result<(), Error> {
+        self.misses += 1;
+        let mut end = [&key, &[0][..]].concat();
+        if self.misses >= MISSES_OF_A_LOAD && self.misses.is_power_of_two() {
+            let next = self.txn.view.next_key(&end)?;
+            end = next.or_else(|| keys::after_prefix(&self.prefix)).unwrap_or(end);
+        }
+        self.txn.gaps.add(key, end);
+        Ok(())
     }
 }
 
@@ -287,10 +306,7 @@ impl State for ModuleState {
         let value = txn.view.get(&key)?;
         match &value {
             Some(value) => txn.cache.add(&key, value),
-            None => {
-                let end = [&key, &[0][..]].concat();
-                txn.gaps.add(key, end);
-            }
+            None => self.note_miss(key)?,
         }
         Ok(value)
     }
@@ -385,6 +401,30 @@ mod tests {
         // The cache has room for only a few rows, so that tests also see it drop some.
         let txn = Txn::with_row_cache(database.view().unwrap(), 500);
         (database, txn)
+    }
+
+    #[test]
+    fn a_load_finds_the_rows_of_each_layer_between_its_missing_ones() {
+        let key = |number: u64| number.to_be_bytes();
+        let full = |number| [&keys::state_prefix("m")[..], &key(number)].concat();
+        for (stored, older, recent) in [(100, 300, 900), (900, 100, 300), (300, 900, 100)] {
+            let (mut database, mut txn) = open();
+            let put = |txn: &mut Txn, number| {
+                txn.put(full(number), b"row");
+                txn.merge(|_, _| ());
+            };
+            put(&mut txn, stored);
+            let written = database.begin_checkpoint(&mut txn).write().unwrap();
+            database.end_checkpoint(&mut txn, written).unwrap();
+            put(&mut txn, older);
+            let _unwritten = database.begin_checkpoint(&mut txn);
+            put(&mut txn, recent);
+
+            let mut state = txn.lend("m");
+            let found = (0..1000).filter(|number| state.get(&key(*number)).unwrap().is_some());
+            assert_eq!(found.collect::<Vec<_>>(), [100, 300, 900]);
+            assert!(state.misses < 300, "{} searches have found nothing", state.misses);
+        }
     }
 
     /// What a command writes.

@@ -151,6 +151,18 @@ impl ReadView {
         })
     }
 
+    /// A key up to which there is no row from `start` on; `None` if there is none at all. It may be
+    /// that of a deleted row, since there is no bound to the steps over those.
+    pub(super) fn next_key(&self, start: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        let stored = self.base.pages.guard(|| {
+            let first = self.base.table.range::<&[u8]>(start..)?.next().transpose()?;
+            Ok(first.map(|(key, _)| key.value().to_vec()))
+        })?;
+        let layers = [&self.recent, &self.older].into_iter().chain(&self.oldest);
+        let changed = layers.filter_map(|layer| layer.range(start, None, false).next());
+        Ok(changed.map(|row| row.key().to_vec()).chain(stored).min())
+    }
+
     /// Sets the value of a key, or deletes it.
     pub(super) fn change(&mut self, row: Row) {
         // A row that is only in memory leaves no tombstone.
