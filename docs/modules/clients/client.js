@@ -6,6 +6,7 @@ const grpc = require("@grpc/grpc-js");
 const { loadSync } = require("@grpc/proto-loader");
 const protobuf = require("protobufjs");
 
+/** @type {Record<string, any>} */
 const { kvstore } = grpc.loadPackageDefinition(loadSync("kvstore.proto"));
 const nodes = "ipv4:127.0.0.1:6000,127.0.0.1:6100,127.0.0.1:6200";
 const credentials = grpc.credentials.createInsecure();
@@ -25,6 +26,7 @@ function newKey() {
   return `${time.slice(0, 8)}-${time.slice(8)}-7${randomUUID().slice(15)}`;
 }
 
+/** @param {any} client @param {string} method @param {object} request */
 async function call(client, method, request, idempotencyKey = newKey()) {
   const send = promisify(client[method].bind(client));
   const metadata = new grpc.Metadata();
@@ -33,26 +35,36 @@ async function call(client, method, request, idempotencyKey = newKey()) {
     try {
       return await send(request, metadata, { deadline: Date.now() + 5000 });
     } catch (error) {
-      if (!PASSING.includes(error.code) || Date.now() > end) throw error;
+      const { code } = /** @type {grpc.ServiceError} */ (error);
+      if (!PASSING.includes(code) || Date.now() > end) throw error;
     }
   }
 }
 
-function put(key, value, idempotencyKey) { // key and value are Buffers
+/** @param {Buffer} key @param {Buffer} value @param {string} [idempotencyKey] */
+function put(key, value, idempotencyKey) {
   return call(store, "put", { key, value }, idempotencyKey);
 }
 
-const { Status, ErrorInfo } = protobuf.parse(`syntax = "proto3";
+const { root } = protobuf.parse(`syntax = "proto3";
   message Status { repeated Any details = 3; }
   message Any { string type_url = 1; bytes value = 2; }
   message ErrorInfo { string reason = 1; string domain = 2; map<string, string> metadata = 3; }
-`).root.nested;
+`);
+const Status = root.lookupType("Status");
+const ErrorInfo = root.lookupType("ErrorInfo");
 
+/** @param {grpc.ServiceError} error */
 function reason(error) {
   const [status] = error.metadata.get("grpc-status-details-bin");
-  const details = status ? Status.decode(status).details : [];
+  if (!Buffer.isBuffer(status)) return undefined;
+
+  /** @type {{ typeUrl: string, value: Buffer }[]} */
+  const details = Status.toObject(Status.decode(status), { arrays: true }).details;
   const infos = details
     .filter((detail) => detail.typeUrl.endsWith("/google.rpc.ErrorInfo"))
-    .map((detail) => ErrorInfo.decode(detail.value));
+    .map((detail) => ErrorInfo.toObject(ErrorInfo.decode(detail.value)));
   return infos.find((info) => info.domain === "balsa")?.reason;
 }
+
+module.exports = { call, put, reason };
