@@ -92,7 +92,8 @@ groups:
           severity: critical
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} has fenced itself
-          description: The node's state differs from the majority's, because of its disk, its memory or a bug. It serves nothing.
+          description: The node's state differs from the majority's, because of its disk, its memory or a bug.
+            It serves nothing.
           runbook: docs/reference/alerts.md#balsafenced
 
       # Beside a working majority, the wait ends within seconds.
@@ -151,7 +152,8 @@ groups:
           severity: warning
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} is behind
-          description: The node applies entries more than five seconds late, so its queries wait. The lag is {{ $value | humanizeDuration }}.
+          description: The node applies entries more than five seconds late, so its queries wait.
+            The lag is {{ $value | humanizeDuration }}.
           runbook: docs/reference/alerts.md#balsalag
 
       # A lag that shrinks is a follower that is catching up.
@@ -173,7 +175,8 @@ groups:
           severity: warning
         annotations:
           summary: The disk of Balsa node {{ $labels.instance }} in job {{ $labels.job }} is slow
-          description: One in a hundred syncs of the log takes over 100 ms. Those take {{ $value | humanizeDuration }} or more.
+          description: One in a hundred syncs of the log takes over 100 ms.
+            Those take {{ $value | humanizeDuration }} or more.
           runbook: docs/reference/alerts.md#balsaslowdisk
 
       - alert: BalsaDiskStalled
@@ -182,7 +185,8 @@ groups:
           severity: critical
         annotations:
           summary: The disk of Balsa node {{ $labels.instance }} in job {{ $labels.job }} does not answer
-          description: An operation on the node's disk does not end. It has been waiting for {{ $value | humanizeDuration }}.
+          description: An operation on the node's disk does not end.
+            It has been waiting for {{ $value | humanizeDuration }}.
           runbook: docs/reference/alerts.md#balsadiskstalled
 
       - alert: BalsaDiskFull
@@ -219,7 +223,8 @@ groups:
           severity: warning
         annotations:
           summary: A file of Balsa node {{ $labels.instance }} in job {{ $labels.job }} is wrong
-          description: A file of the node is wrong, or a TLS mode is not in force. A revocation may have no effect, and the node may not start again.
+          description: A file of the node is wrong, or a TLS mode is not in force.
+            A revocation may have no effect, and the node may not start again.
           runbook: docs/reference/alerts.md#balsafileproblem
 
       - alert: BalsaFilesDiffer
@@ -269,7 +274,8 @@ groups:
           severity: warning
         annotations:
           summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} was refused
-          description: A version in the files was rejected, so the previous version stays active. It was rejected by {{ $labels.by }}.
+          description: A version in the files was rejected, so the previous version stays active.
+            It was rejected by {{ $labels.by }}.
           runbook: docs/reference/alerts.md#balsamodulerefused
 
       # The hash of the built-in module is `embedded`, which never equals that of the active one.
@@ -282,7 +288,8 @@ groups:
           severity: warning
         annotations:
           summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} is not the desired one
-          description: A node's files have another version than the active one. Node {{ $labels.instance }} has {{ $labels.hash }}.
+          description: A node's files have another version than the active one.
+            Node {{ $labels.instance }} has {{ $labels.hash }}.
           runbook: docs/reference/alerts.md#balsamodulenotactive
 
       - alert: BalsaModuleStalled
@@ -292,7 +299,8 @@ groups:
           severity: warning
         annotations:
           summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} has stalled
-          description: A background task, timer or alarm keeps failing, or is more than a minute late. Its kind is {{ $labels.task }}.
+          description: A background task, timer or alarm keeps failing, or is more than a minute late.
+            Its kind is {{ $labels.task }}.
           runbook: docs/reference/alerts.md#balsamodulestalled
 
       - alert: BalsaEffectsLate
@@ -324,7 +332,8 @@ groups:
           severity: warning
         annotations:
           summary: Effects of Balsa in job {{ $labels.job }} for target {{ $labels.target }} have failed
-          description: Effects have failed, and stay until an operator retries or drops them. See balsa effects list --state {{ $labels.state }}.
+          description: Effects have failed, and stay until an operator retries or drops them.
+            See balsa effects list --state {{ $labels.state }}.
           runbook: docs/reference/alerts.md#balsaeffectsfailed
 
       - alert: BalsaEffectsPaused
@@ -364,7 +373,8 @@ groups:
           severity: warning
         annotations:
           summary: Log time of Balsa in job {{ $labels.job }} is ahead
-          description: Log time is over a minute ahead of Prometheus' clock, so jobs and timers run early. It is {{ $value | humanizeDuration }} ahead.
+          description: Log time is over a minute ahead of Prometheus' clock, so jobs and timers run early.
+            It is {{ $value | humanizeDuration }} ahead.
           runbook: docs/reference/alerts.md#balsalogtimeahead
 
       # Each election counts twice: the old leader is lost, the new one is known.
@@ -384,7 +394,8 @@ groups:
           severity: warning
         annotations:
           summary: Balsa node {{ $labels.instance }} in job {{ $labels.job }} has too many pending {{ $labels.queue }}
-          description: A queue of the node is over 80 % full. At its limit, calls wait or are rejected. It is at {{ $value | humanizePercentage }}.
+          description: A queue of the node is over 80 % full. At its limit, calls wait or are rejected.
+            It is at {{ $value | humanizePercentage }}.
           runbook: docs/reference/alerts.md#balsaoverloaded
 
       - alert: BalsaStreamsRefused
@@ -419,7 +430,8 @@ groups:
           severity: warning
         annotations:
           summary: Module {{ $labels.module }} of Balsa in job {{ $labels.job }} has nearly reached its quota
-          description: The module uses 80 % of its quota or more. At the quota, commands that add data are rejected. It uses {{ $value | humanizePercentage }}.
+          description: The module uses 80 % of its quota or more. At the quota, commands that add data are rejected.
+            It uses {{ $value | humanizePercentage }}.
           runbook: docs/reference/alerts.md#balsaquotafilling
 
       - alert: BalsaModuleWarns
@@ -439,7 +451,8 @@ groups:
           severity: warning
         annotations:
           summary: Balsa in job {{ $labels.job }} has nearly reached its limit of idempotency keys
-          description: Idempotency keys use over 80 % of their limit, so commands with keys are slower or rejected. They use {{ $value | humanizePercentage }}.
+          description: Idempotency keys use over 80 % of their limit, so commands with keys are slower or rejected.
+            They use {{ $value | humanizePercentage }}.
           runbook: docs/reference/alerts.md#balsakeysfull
 
       # A full room is no cause for an alert: old keys stay until their room is needed.
@@ -450,7 +463,8 @@ groups:
           severity: warning
         annotations:
           summary: Balsa in job {{ $labels.job }} is running out of room for idempotency keys that are no UUIDv7
-          description: Within 12 hours, the busiest callers will get KEYS_FULL for idempotency keys that are no UUIDv7. At the recent rate, that begins in {{ $value | humanizeDuration }}.
+          description: Within 12 hours, the busiest callers will get KEYS_FULL for idempotency keys that are no UUIDv7.
+            At the recent rate, that begins in {{ $value | humanizeDuration }}.
           runbook: docs/reference/alerts.md#balsaopaquekeysfull
 
       # The number of sequences is no cause for an alert: idle ones stay until room is needed.
@@ -461,7 +475,9 @@ groups:
           severity: warning
         annotations:
           summary: Clients of Balsa in job {{ $labels.job }} get no sequences
-          description: Some clients get no client session. Their commands run, but after two minutes offline they cannot learn the outcome. The cause is {{ $labels.cause }}.
+          description: Some clients get no client session.
+            Their commands run, but after two minutes offline they cannot learn the outcome.
+            The cause is {{ $labels.cause }}.
           runbook: docs/reference/alerts.md#balsasequencesrefused
 
       # In the last fifth of its validity, from 14 to 90 days. cert-manager renews certificates
@@ -475,7 +491,9 @@ groups:
           severity: warning
         annotations:
           summary: Certificate of Balsa node {{ $labels.instance }} in job {{ $labels.job }} expires soon
-          description: A certificate expires soon. Then other nodes and clients cannot connect, and a node that requires TLS does not start. It expires in {{ $value | humanizeDuration }}.
+          description: A certificate expires soon.
+            Then other nodes and clients cannot connect, and a node that requires TLS does not start.
+            It expires in {{ $value | humanizeDuration }}.
           runbook: docs/reference/alerts.md#balsacertificateexpires
 
       # All nodes with [archive] report this time, so it also ages if none of them archives. The

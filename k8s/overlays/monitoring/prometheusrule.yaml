@@ -101,7 +101,8 @@ spec:
             severity: critical
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} has fenced itself
-            description: The node's state differs from the majority's, because of its disk, its memory or a bug. It serves nothing.
+            description: The node's state differs from the majority's, because of its disk, its memory or a bug.
+              It serves nothing.
             runbook: docs/reference/alerts.md#balsafenced
 
         # Beside a working majority, the wait ends within seconds.
@@ -160,7 +161,8 @@ spec:
             severity: warning
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is behind
-            description: The node applies entries more than five seconds late, so its queries wait. The lag is {{ $value | humanizeDuration }}.
+            description: The node applies entries more than five seconds late, so its queries wait.
+              The lag is {{ $value | humanizeDuration }}.
             runbook: docs/reference/alerts.md#balsalag
 
         # A lag that shrinks is a follower that is catching up.
@@ -182,7 +184,8 @@ spec:
             severity: warning
           annotations:
             summary: The disk of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is slow
-            description: One in a hundred syncs of the log takes over 100 ms. Those take {{ $value | humanizeDuration }} or more.
+            description: One in a hundred syncs of the log takes over 100 ms.
+              Those take {{ $value | humanizeDuration }} or more.
             runbook: docs/reference/alerts.md#balsaslowdisk
 
         - alert: BalsaDiskStalled
@@ -191,7 +194,8 @@ spec:
             severity: critical
           annotations:
             summary: The disk of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} does not answer
-            description: An operation on the node's disk does not end. It has been waiting for {{ $value | humanizeDuration }}.
+            description: An operation on the node's disk does not end.
+              It has been waiting for {{ $value | humanizeDuration }}.
             runbook: docs/reference/alerts.md#balsadiskstalled
 
         - alert: BalsaDiskFull
@@ -228,7 +232,8 @@ spec:
             severity: warning
           annotations:
             summary: A file of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} is wrong
-            description: A file of the node is wrong, or a TLS mode is not in force. A revocation may have no effect, and the node may not start again.
+            description: A file of the node is wrong, or a TLS mode is not in force.
+              A revocation may have no effect, and the node may not start again.
             runbook: docs/reference/alerts.md#balsafileproblem
 
         # The kubelet takes up to two minutes to update a pod.
@@ -279,7 +284,8 @@ spec:
             severity: warning
           annotations:
             summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} was refused
-            description: A version in the files was rejected, so the previous version stays active. It was rejected by {{ $labels.by }}.
+            description: A version in the files was rejected, so the previous version stays active.
+              It was rejected by {{ $labels.by }}.
             runbook: docs/reference/alerts.md#balsamodulerefused
 
         # The hash of the built-in module is `embedded`, which never equals that of the active one.
@@ -292,7 +298,8 @@ spec:
             severity: warning
           annotations:
             summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} is not the desired one
-            description: A node's files have another version than the active one. Node {{ $labels.pod }} has {{ $labels.hash }}.
+            description: A node's files have another version than the active one.
+              Node {{ $labels.pod }} has {{ $labels.hash }}.
             runbook: docs/reference/alerts.md#balsamodulenotactive
 
         - alert: BalsaModuleStalled
@@ -302,7 +309,8 @@ spec:
             severity: warning
           annotations:
             summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} has stalled
-            description: A background task, timer or alarm keeps failing, or is more than a minute late. Its kind is {{ $labels.task }}.
+            description: A background task, timer or alarm keeps failing, or is more than a minute late.
+              Its kind is {{ $labels.task }}.
             runbook: docs/reference/alerts.md#balsamodulestalled
 
         - alert: BalsaEffectsLate
@@ -334,7 +342,8 @@ spec:
             severity: warning
           annotations:
             summary: Effects of Balsa in {{ $labels.namespace }} for target {{ $labels.target }} have failed
-            description: Effects have failed, and stay until an operator retries or drops them. See balsa effects list --state {{ $labels.state }}.
+            description: Effects have failed, and stay until an operator retries or drops them.
+              See balsa effects list --state {{ $labels.state }}.
             runbook: docs/reference/alerts.md#balsaeffectsfailed
 
         - alert: BalsaEffectsPaused
@@ -374,7 +383,8 @@ spec:
             severity: warning
           annotations:
             summary: Log time of Balsa in {{ $labels.namespace }} is ahead
-            description: Log time is over a minute ahead of Prometheus' clock, so jobs and timers run early. It is {{ $value | humanizeDuration }} ahead.
+            description: Log time is over a minute ahead of Prometheus' clock, so jobs and timers run early.
+              It is {{ $value | humanizeDuration }} ahead.
             runbook: docs/reference/alerts.md#balsalogtimeahead
 
         # Each election counts twice: the old leader is lost, the new one is known.
@@ -394,7 +404,8 @@ spec:
             severity: warning
           annotations:
             summary: Balsa node {{ $labels.pod }} in {{ $labels.namespace }} has too many pending {{ $labels.queue }}
-            description: A queue of the node is over 80 % full. At its limit, calls wait or are rejected. It is at {{ $value | humanizePercentage }}.
+            description: A queue of the node is over 80 % full. At its limit, calls wait or are rejected.
+              It is at {{ $value | humanizePercentage }}.
             runbook: docs/reference/alerts.md#balsaoverloaded
 
         - alert: BalsaStreamsRefused
@@ -429,7 +440,8 @@ spec:
             severity: warning
           annotations:
             summary: Module {{ $labels.module }} of Balsa in {{ $labels.namespace }} has nearly reached its quota
-            description: The module uses 80 % of its quota or more. At the quota, commands that add data are rejected. It uses {{ $value | humanizePercentage }}.
+            description: The module uses 80 % of its quota or more. At the quota, commands that add data are rejected.
+              It uses {{ $value | humanizePercentage }}.
             runbook: docs/reference/alerts.md#balsaquotafilling
 
         - alert: BalsaModuleWarns
@@ -449,7 +461,8 @@ spec:
             severity: warning
           annotations:
             summary: Balsa in {{ $labels.namespace }} has nearly reached its limit of idempotency keys
-            description: Idempotency keys use over 80 % of their limit, so commands with keys are slower or rejected. They use {{ $value | humanizePercentage }}.
+            description: Idempotency keys use over 80 % of their limit, so commands with keys are slower or rejected.
+              They use {{ $value | humanizePercentage }}.
             runbook: docs/reference/alerts.md#balsakeysfull
 
         # A full room is no cause for an alert: old keys stay until their room is needed.
@@ -460,7 +473,8 @@ spec:
             severity: warning
           annotations:
             summary: Balsa in {{ $labels.namespace }} is running out of room for idempotency keys that are no UUIDv7
-            description: Within 12 hours, the busiest callers will get KEYS_FULL for idempotency keys that are no UUIDv7. At the recent rate, that begins in {{ $value | humanizeDuration }}.
+            description: Within 12 hours, the busiest callers will get KEYS_FULL for idempotency keys that are no UUIDv7.
+              At the recent rate, that begins in {{ $value | humanizeDuration }}.
             runbook: docs/reference/alerts.md#balsaopaquekeysfull
 
         # The number of sequences is no cause for an alert: idle ones stay until room is needed.
@@ -471,7 +485,9 @@ spec:
             severity: warning
           annotations:
             summary: Clients of Balsa in {{ $labels.namespace }} get no sequences
-            description: Some clients get no client session. Their commands run, but after two minutes offline they cannot learn the outcome. The cause is {{ $labels.cause }}.
+            description: Some clients get no client session.
+              Their commands run, but after two minutes offline they cannot learn the outcome.
+              The cause is {{ $labels.cause }}.
             runbook: docs/reference/alerts.md#balsasequencesrefused
 
         # In the last fifth of its validity, from 14 to 90 days. cert-manager renews certificates
@@ -485,7 +501,9 @@ spec:
             severity: warning
           annotations:
             summary: Certificate of Balsa node {{ $labels.pod }} in {{ $labels.namespace }} expires soon
-            description: A certificate expires soon. Then other nodes and clients cannot connect, and a node that requires TLS does not start. It expires in {{ $value | humanizeDuration }}.
+            description: A certificate expires soon.
+              Then other nodes and clients cannot connect, and a node that requires TLS does not start.
+              It expires in {{ $value | humanizeDuration }}.
             runbook: docs/reference/alerts.md#balsacertificateexpires
 
         # All nodes with [archive] report this time, so it also ages if none of them archives. The
