@@ -208,7 +208,8 @@ impl Platform for Linux {
 
 #[allow(unsafe_code, reason = "`rustix` and `nix` have no safe function for this call")]
 fn sync_file_range(file: &File, offset: u64, bytes: u64, flags: libc::c_uint) -> io::Result<()> {
-    let (offset, bytes) = (offset.cast_signed(), bytes.cast_signed());
+    let offset = offset.cast_signed();
+    let bytes = bytes.cast_signed();
     // SAFETY: the call gets numbers only, and the file is open.
     if unsafe { libc::sync_file_range(file.as_raw_fd(), offset, bytes, flags) } == 0 {
         return Ok(());

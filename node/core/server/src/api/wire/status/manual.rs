@@ -34,7 +34,9 @@ fn reasons() -> String {
     let mut table =
         "| reason | code | retry | meaning | what to do |\n|---|---|---|---|---|\n".to_owned();
     for reason in Reason::ALL {
-        let (name, code, retry) = (reason.name(), code_name(reason.code()), reason.retry().name());
+        let name = reason.name();
+        let code = code_name(reason.code());
+        let retry = reason.retry().name();
         let or = if reason == Reason::Trap { " or RESOURCE_EXHAUSTED" } else { "" };
         let [meaning, remedy] = paragraphs(REASON_RS, "\nreasons! {", reason);
         writeln!(table, "| `{name}` | {code}{or} | `{retry}` | {meaning} | {remedy} |").unwrap();
