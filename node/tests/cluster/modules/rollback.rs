@@ -35,6 +35,15 @@ async fn a_module_goes_back_unless_it_has_migrated_the_state() {
     let back = history_of(&cluster, "abacus").await.pop().unwrap();
     assert!(back.proposed_by.starts_with("rolled back by "), "{back:?}");
 
+    // An operator who has missed the result repeats the command.
+    let asked = rollback(&["abacus", "--check"]).await.ends(0);
+    assert!(asked.starts_with("abacus 0.1.0 ") && !asked.contains("in place of"), "{asked}");
+    let ran = rollback(&["abacus"]).await;
+    assert!(ran.err.contains("abacus is already rolled back to 0.1.0"), "{ran:?}");
+    ran.ends(0);
+    assert_eq!(version().await, "0.1.0");
+    assert_eq!(history_of(&cluster, "abacus").await.pop().unwrap(), back);
+
     // A retry changes nothing, also after a refusal.
     let again = async || {
         let (hash, from_hash) = (hash(&first).to_vec().into(), hash(&second).to_vec().into());
