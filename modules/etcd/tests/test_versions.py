@@ -112,8 +112,8 @@ def test_a_rollback_waits_only_for_a_large_delete(start):
             return "lost:state/State.removals" in output
 
         until(is_refused, "a check comes before the end of a delete")
-        for is_new in False, True:
-            store.operate(*ROLLBACK)
+        for is_new, command in (False, ROLLBACK), (True, ("module", "push", MODULE)):
+            store.operate(*command)
             assert (store.is_new(), count_of(client)) == (is_new, 0)
             stream = client.watch(**ALL)
             assert client.Put(key=b"a").header.revision == stream.read().events[0].kv.mod_revision

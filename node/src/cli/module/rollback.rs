@@ -54,7 +54,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
 fn answer(verdict: &ModuleVerdict, terminal: &mut Terminal) -> Result<Exit, Error> {
     let (expected, notes) = (&verdict.activation, &verdict.notes[..]);
     let (replaced, failure, notes) = match &expected.outcome {
-        Some(Outcome::Activated(active)) => {
+        Some(Outcome::Activated(active)) if active.from_hash != expected.hash => {
             let from_hash = short(&active.from_hash);
             (format!(", in place of {} {from_hash}", active.from_version), None, notes)
         }

@@ -77,9 +77,10 @@ async fn going_back_and_forth_loses_nothing_or_says_what_it_would_lose() {
     cluster.put_all("billing.wasm", &second);
     activated(&decided(&cluster, "billing", &second, 0).await);
     run(r#"call Billing/Put {"id":1}"#, 0).await;
-    for version in ["billing 0.1.0", "billing 0.2.0"] {
-        assert!(run("module rollback billing", 0).await.starts_with(version));
-    }
+    fs::write(cluster.dir().join("second.wasm"), &second).unwrap();
+    let go_forward = "module push second.wasm --skip-trial";
+    assert!(run("module rollback billing", 0).await.starts_with("billing 0.1.0"));
+    assert!(run(go_forward, 0).await.starts_with("billing 0.2.0"));
 
     run(r#"call Billing/Put {"id":2,"tax":19}"#, 0).await;
     run(r#"call Billing/Remind {"id":3}"#, 0).await;
@@ -95,7 +96,7 @@ async fn going_back_and_forth_loses_nothing_or_says_what_it_would_lose() {
     let (flags, _) = said.split_once("by its id: ").unwrap().1.split_once(", or ").unwrap();
     run(&format!("module rollback billing {flags}"), 0).await;
     run(r#"call Billing/Put {"id":3}"#, 0).await;
-    run("module rollback billing", 0).await;
+    run(go_forward, 0).await;
     assert_eq!(json(r#"call Billing/Get {"id":2}"#, 0).await["tax"], 19);
     until("the reminder has run", async || {
         (json(r#"call Billing/Get {"id":3}"#, 0).await["tax"] == 7).then_some(())

@@ -38,6 +38,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::base::{Applied, Base, Lifecycle, Quorum, Volume, acquire};
 use crate::checks::Checks;
+use crate::checks::rollback::ROLLED_BACK_BY;
 use crate::health::{CLOSED_APPLY_VERSION, Health, PeerStatus};
 use crate::leader::{SEND_TIMEOUT, Seat, Stages};
 use crate::read::Reads;
@@ -193,8 +194,8 @@ impl Admin {
         mut push: admin::ModulePushRequest,
         permit: PushPermit,
     ) -> Events {
-        let verb = if push.rollback.is_some() { "rolled back" } else { "pushed" };
-        push.pushed_by = format!("{verb} by {}", push.pushed_by);
+        let verb = if push.rollback.is_some() { ROLLED_BACK_BY } else { "pushed by" };
+        push.pushed_by = format!("{verb} {}", push.pushed_by);
         let (this, call) = (self.clone(), Call::PushModule(push));
         let events = run_call(|stages| async move {
             let _permit = permit;

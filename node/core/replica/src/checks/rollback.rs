@@ -1,18 +1,24 @@
 //! Rollbacks: pushes of the code that the state has kept.
 //!
-//! After a rollback, the previous code is the newer one. So an operator asks first which code that
-//! is, and then names it: a retry finds it active, and changes nothing.
+//! After a rollback, the kept code is the newer one. So an operator asks first which code to go
+//! back to, and then names it: a retry finds it active, and changes nothing. After a rollback, the
+//! answer is the active code, so a repeated command changes nothing either.
 
 use std::sync::Arc;
 
 use balsa_engine::state_machine::View;
 use balsa_engine::wasm::{Module, embedded};
 use balsa_protocol::admin::{ModulePushRequest, ModuleSpec, Rollback};
+use balsa_protocol::command::Activation;
+use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::peer::operate_response::Done;
 
 use crate::checks::{Checks, forecast};
 use crate::service::{Result, ServiceError};
+
+/// Begins `proposed_by` in the history's row of a rollback. Stored rows have it, so it must stay.
+pub(crate) const ROLLED_BACK_BY: &str = "rolled back by";
 
 /// The code that a rollback is to activate.
 pub(crate) fn target(rollback: &Rollback) -> Result<ModuleHash> {
@@ -20,13 +26,27 @@ pub(crate) fn target(rollback: &Rollback) -> Result<ModuleHash> {
     ModuleHash::try_from(&rollback.hash[..]).map_err(|_| ServiceError::Module(why.into()))
 }
 
+/// Whether a rollback has brought the active code back, according to the module's history.
+fn is_rolled_back(history: &[Activation]) -> bool {
+    let replaces_code = |row: &&Activation| match &row.outcome {
+        Some(Outcome::Activated(activated)) => activated.from_hash != row.hash,
+        _ => false,
+    };
+    let newest_first = history.iter().rev().filter(replaces_code);
+    let rollbacks = newest_first.take_while(|row| row.proposed_by.starts_with(ROLLED_BACK_BY));
+
+    // A second rollback has gone forward again: it was made before 0.6.0, or has named that code.
+    rollbacks.count() % 2 == 1
+}
+
 impl Checks {
     /// Loads the code that a rollback activates. Returns it with the state in which that is so.
     pub(crate) async fn load_previous(&self, rollback: &Rollback) -> Result<(Module, Arc<View>)> {
         self.quorum.read_index().await?;
         let (name, view) = (&rollback.name, self.applied.view());
+        let is_repeated = rollback.hash.is_empty() && is_rolled_back(&view.history(Some(name))?);
         if let Some(active) = view.registry().get(name)
-            && rollback.hash == active.module.hash().0[..]
+            && (is_repeated || rollback.hash == active.module.hash().0[..])
         {
             return Ok((active.module.clone(), view.clone()));
         }
@@ -56,8 +76,14 @@ impl Checks {
         let candidate = Arc::new(forecast::pushed(&module, push, &view));
         let review = self.compare_push(&candidate, &view).await?;
         let active = view.registry().row(module.name()).cloned().unwrap_or_default();
+        let is_active = active.hash == module.hash().0[..];
         let mut done = review.forecast(&candidate, active);
         let (name, version, notes) = (module.name(), module.version(), &mut done.names);
+        if is_active {
+            notes.push(format!(
+                "{name} is already rolled back to {version}; for any other version, push its file"
+            ));
+        }
         if view.rollback_config(&module).is_some() {
             notes.push(format!(
                 "{version} returns with the `config` that it last had, which is not the present one"
@@ -82,5 +108,44 @@ impl Checks {
             ));
         }
         Ok(done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use balsa_protocol::command::{Activated, Refused};
+
+    use super::*;
+
+    fn activation(from: &'static str, to: &'static str, by: &str) -> Activation {
+        let activated = Activated { from_hash: from.into(), ..Activated::default() };
+        Activation {
+            hash: to.into(),
+            proposed_by: format!("{by} ann"),
+            outcome: Some(Outcome::Activated(activated)),
+            ..Activation::default()
+        }
+    }
+
+    #[test]
+    fn a_module_is_rolled_back_until_other_code_is_activated() {
+        let refusal = Activation {
+            outcome: Some(Outcome::Refused(Refused::default())),
+            ..activation("1", "3", "pushed by")
+        };
+        let mut history = Vec::new();
+        for (row, expected) in [
+            (activation("", "1", "files of"), false),
+            (activation("1", "2", "pushed by"), false),
+            (activation("2", "1", "rolled back by"), true),
+            (refusal, true),
+            (activation("1", "1", "settings in the files of"), true),
+            (activation("1", "2", "rolled back by"), false),
+            (activation("2", "1", "rolled back by"), true),
+            (activation("1", "2", "pushed by"), false),
+        ] {
+            history.push(row);
+            assert_eq!(is_rolled_back(&history), expected, "{history:?}");
+        }
     }
 }

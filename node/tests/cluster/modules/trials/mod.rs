@@ -233,12 +233,14 @@ async fn no_trial_has_left_a_trace(rig: &Rig) {
 
 /// Begins with the faulty version, and ends with the corrected one.
 async fn a_rollback_gets_no_trial(rig: &Rig, faulty: &[u8], corrected: &[u8]) {
-    // A trial would reject the second of these.
-    for version in [corrected, faulty, corrected] {
-        let row = rig.roll_back_to(version).await;
-        activated(&row);
-        assert_eq!(row.trial, None);
-    }
+    rig.push(corrected, "--skip-trial", 0).await;
+
+    // A trial would reject this version.
+    let row = rig.roll_back_to(faulty).await;
+    activated(&row);
+    assert_eq!(row.trial, None);
+
+    rig.push(corrected, "--skip-trial", 0).await;
 }
 
 async fn a_trial_can_be_skipped(rig: &Rig, faulty: &[u8], corrected: &[u8]) {
