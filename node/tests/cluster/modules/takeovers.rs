@@ -4,8 +4,8 @@
 use std::fs;
 
 use crate::fixtures::abacus::{Abacus, add, total};
-use crate::fixtures::operator::{decided, history_of, refused};
-use crate::harness::{Cluster, File, Setup, until};
+use crate::fixtures::operator::{decided, history_of, refused, retry};
+use crate::harness::{Cluster, File, SLOW_ELECTIONS, Setup, until};
 use crate::modules::side_by_side::{file, serve};
 use crate::modules::swaps::files;
 
@@ -115,4 +115,45 @@ async fn a_module_that_was_refused_beside_another_is_tried_again_when_that_one_i
     refused(&decided(&cluster, "new", &new, 0).await);
     cluster.give_all(setup(&[accepted()]));
     serve(&cluster, &["new"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_module_keeps_serving_if_its_first_row_comes_just_before_it_would_stop() {
+    let old = Abacus { name: "old", starts_empty: true, ..Abacus::default() }.wasm();
+    let new = Abacus { name: "new", ..Abacus::version("0.2.0") }.wasm();
+    let raft = Some(SLOW_ELECTIONS);
+    let mut cluster = Cluster::start(Setup { raft, ..files(&[file("old", &old)]) }).await;
+    serve(&cluster, &["old"]).await;
+    let leader = cluster.leader().await;
+    let [absent, follower] = [1, 2].map(|distance| (leader + distance) % 3);
+
+    // The takeover passes its review, and then waits for a voter.
+    cluster.nodes[absent].kill().await;
+    let absent = cluster.nodes[absent].name.clone();
+    let said = cluster.said();
+    cluster.give_all(Setup { raft, ..files(&[file("new", &new)]) });
+    let stage = format!("waiting for {absent} (it does not answer)");
+    until("only the absent voter is not ready", async || {
+        let changes = cluster.nodes[leader].status().await?.changes;
+        changes.iter().any(|change| change.stage == stage).then_some(())
+    })
+    .await;
+
+    // When the takeover goes on, the command is in the leader's log, but cannot be committed.
+    retry(&cluster.nodes[leader], "new", &[&absent]).await;
+    cluster.nodes[follower].freeze();
+    let client = cluster.nodes[leader].client();
+    let commit = async {
+        cluster.one_says(&said, "stopping old").await;
+        cluster.nodes[follower].thaw();
+    };
+    let (answer, ()) = tokio::join!(add(&client, "abacus", 5), commit);
+
+    let row = decided(&cluster, "new", &new, 0).await;
+    let serving = total(&client, "abacus").await.expect("one of the modules serves");
+    // In a few runs, the takeover is faster than the command.
+    if answer.is_ok_and(|reading| reading.version == "0.1.0") {
+        assert!(refused(&row).reason.contains(OBJECTION), "{row:?}");
+        assert_eq!((&*serving.version, serving.added()), ("0.1.0", 5));
+    }
 }
