@@ -47,7 +47,7 @@ use balsa_protocol::command as pb;
 
 pub use self::migrations::Conversions;
 pub use self::needs::{callers, unmet_needs};
-pub use self::takeover::{KEEP_THE_NAME, Services, predecessors, services, services_in};
+pub use self::takeover::{KEEP_THE_NAME, Services, has_rows, predecessors, services, services_in};
 pub use self::verdict::{Allowed, Compatibility, Kind, Objection, why_refused};
 pub use self::warnings::{add_late_losses, add_warning, add_warnings, foresee_repetition};
 use crate::state_machine::{Registry, View};

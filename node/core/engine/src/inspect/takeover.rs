@@ -107,7 +107,8 @@ fn services_of(view: &View, row: &pb::ActiveModule) -> Result<Option<Services>, 
     view.wasm(hash)?.map_or(Ok(None), |wasm| services_in(&wasm))
 }
 
-fn has_rows(view: &View, module: &str) -> Result<bool, HostFault> {
+/// Whether a module has rows that a successor would leave behind.
+pub fn has_rows(view: &View, module: &str) -> Result<bool, HostFault> {
     let start = keys::state_prefix(module);
     let mut is_found = false;
     view.state().each(&start, keys::after_prefix(&start).as_deref(), |key, _| {

@@ -25,6 +25,7 @@ use super::reconcile::{is_undecided, refusal_by_check};
 use crate::checks::blocking;
 use crate::desired;
 use crate::service::{Result, ServiceError};
+use crate::write::HeldCommands;
 
 /// A module that is not in the files any more, and keeps serving for now.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -146,10 +147,14 @@ impl Change {
         }
 
         // A module that was empty at the first check may have rows by now.
-        self.expect_accepted(candidate).await?;
+        if self.compare(candidate, &view).await?.rejection().is_some() {
+            return Err(Undecided::Outdated);
+        }
         self.expect_requested()?;
+
+        self.stage(&format!("stopping {}, whose state is kept", predecessors.join(" and ")));
+        let _held = self.keep_empty(&predecessors, &view).await?;
         for old in &predecessors {
-            self.stage(&format!("stopping {old}, whose state is kept"));
             if removed.contains(old) {
                 self.modules.stop_module(old, &view).await?;
                 continue;
@@ -163,9 +168,28 @@ impl Change {
             };
             self.modules.log_change(Kind::Deactivate(stop)).await?;
         }
+        Ok(())
+    }
 
-        // Only now are their rows final.
-        self.expect_accepted(candidate).await
+    /// Holds commands back, so that those of `modules` that are empty in `checked` stay empty until
+    /// the result is dropped. If one has got a row already, the change begins anew.
+    async fn keep_empty(
+        &self,
+        modules: &[String],
+        checked: &View,
+    ) -> Result<HeldCommands, Undecided> {
+        let held = self.modules.writes.hold_commands().await;
+        // Once this entry is applied, so are all commands that were proposed before it.
+        self.modules.log_change(Kind::Tick(pb::Tick {})).await?;
+
+        let newest = self.modules.applied.view();
+        for name in modules {
+            let has_rows = |view: &View| inspect::has_rows(view, name).map_err(ServiceError::from);
+            if !has_rows(checked)? && has_rows(&newest)? {
+                return Err(Undecided::Outdated);
+            }
+        }
+        Ok(held)
     }
 
     /// Begins the change anew if the check refuses the module in the newest state.
