@@ -217,6 +217,22 @@ async fn a_file_that_comes_again_never_succeeds_with_other_rows() {
 }
 
 #[tokio::test]
+async fn a_file_that_gives_a_key_two_values_overwrites_nothing() {
+    let cluster = &Cluster::start(single()).await;
+    let import = "import kvstore-wasm entries.csv --overwrite";
+
+    write(cluster, "entries.csv", "key,value\npear,2\napple,10\npear,20\n");
+    let why = "entries.csv:4: line 2 has the same key with another value";
+    says(cluster, &format!("{import} --check"), 2, why).await;
+    says(cluster, import, 2, why).await;
+    cluster.balsa(&["get", "apple"]).await.ends(1);
+
+    write(cluster, "entries.csv", "key,value\npear,2\napple,10\npear,2\n");
+    operate(cluster, import).await.ends(0);
+    assert_eq!(cluster.balsa(&["get", "pear"]).await.ends(0).trim(), "2");
+}
+
+#[tokio::test]
 async fn rows_of_a_module_are_imported_and_corrected() {
     let mut cluster = Cluster::start(single()).await;
     write(&cluster, "module.wasm", module_wasm(MODULE));
