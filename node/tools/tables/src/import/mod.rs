@@ -9,7 +9,7 @@
 //! | `inputs`, `lines`, `csv`, `jsonl`, `reader`, `cells` | from files to cells |
 //! | `spelling`, `numbers`, `times`, `plain`, `fields`, `encoder` | from cells to rows |
 //! | `doubts`, `rounding`, `nested` | cells that would change, or that have two readings |
-//! | `check`, `spool`, `counters`, `migrations` | what happens before the first row is sent |
+//! | `check`, `spool`, `repeats`, `counters`, `migrations` | before the first row is sent |
 //! | `target`, `send`, `position` | batches, and resuming |
 //! | `correction` | one row |
 
@@ -31,6 +31,7 @@ mod numbers;
 mod plain;
 mod position;
 mod reader;
+mod repeats;
 mod rounding;
 mod send;
 mod shape;
@@ -161,6 +162,7 @@ pub async fn run(
         }
     }
     let raises = counters.iter().map(|it| it.raise(&ids)).collect::<Result<Vec<_>, _>>()?;
+    check_keys(&mut files, options)?;
     if options.overwrites && !options.starts_again {
         send::check_repetition(target, &mut files, options, observer).await?;
     }
@@ -175,6 +177,19 @@ pub async fn run(
     for mut file in files {
         let imported = send::send(target, &mut file, options, observer).await?;
         observer.done(&imported);
+    }
+    Ok(())
+}
+
+/// Fails if one row of a file would overwrite another.
+fn check_keys(files: &mut [Checked<'_>], options: &Options) -> Result<(), Error> {
+    for file in files {
+        if options.overwrites
+            && !counters::only_rises(file.table, options)
+            && let Some(flaw) = repeats::find(&mut file.spool)?
+        {
+            return Err(Error::Rows { file: file.name.clone(), flaws: vec![flaw] });
+        }
     }
     Ok(())
 }
