@@ -95,6 +95,7 @@ pub mod dynamic;
 mod edit;
 pub mod effects;
 mod export;
+mod fields;
 mod imports;
 mod item;
 mod key;
@@ -151,6 +152,7 @@ pub use version::{InvalidVersion, Version};
 #[doc(hidden)]
 pub mod private {
     pub use crate::edit::{Refusal, WriteEdit, answer_edit};
+    pub use crate::fields::{Fields, Sample, Sieve};
     #[cfg(target_arch = "wasm32")]
     pub use crate::imports::{
         context, enter, enter_answer, enter_backfill, enter_configure, enter_edit, enter_failed,

@@ -15,9 +15,12 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
 
+use prost::Message;
+
 use crate::abi::Kind;
 use crate::collections::{Code, Collection, Feed};
 use crate::context::{Context, View};
+use crate::fields::Fields;
 use crate::item::store;
 use crate::key::{AsKey, Key, Prefix};
 use crate::limits::STORED_KEY_BYTES_MAX;
@@ -180,6 +183,23 @@ impl<K, V: Value> Map<K, V> {
             self.remove(ctx, key);
         }
         Ok(value)
+    }
+}
+
+impl<K, V: Message + Default> Map<K, V> {
+    /// Like [`get`](Self::get), but returns only some [`fields!`](crate::fields!) of the value. In
+    /// a loop, this takes less fuel.
+    pub fn select<Q: AsKey<K> + ?Sized, T>(
+        &self,
+        view: &View,
+        key: &Q,
+        fields: Fields<V, T>,
+    ) -> Result<Option<T>, Status> {
+        let key = self.stored_key(key);
+        local::admit_read(&key)?;
+        let Some(stored) = view.get(&key) else { return Ok(None) };
+        let selected = versioning::select(self.versioning.as_ref(), stored, &fields);
+        selected.map(Some).map_err(|error| name::located(error, &key))
     }
 }
 

@@ -14,6 +14,7 @@ mod short;
 mod tests;
 
 pub use prost::*;
+pub(crate) use short::{is_ascii, varint as short_varint};
 
 /// What derived code calls, under the names that it expects.
 pub mod encoding {

@@ -3,11 +3,13 @@
 use std::fmt;
 use std::marker::PhantomData;
 
+use prost::Message;
 use prost::bytes::{Buf, Bytes};
 
 use super::token::Query;
-use super::versioning::{Versioning, decode};
+use super::versioning::{Versioning, decode, select};
 use crate::context::View;
+use crate::fields::Fields;
 use crate::key::Key;
 use crate::scan::{Batches, Items, Page, Range};
 use crate::status::Status;
@@ -249,6 +251,19 @@ impl<K: Key, V: Value> Entries<K, V> {
     }
 }
 
+impl<K: Key, V: Message + Default> Entries<K, V> {
+    /// Returns each key with only some [`fields!`](crate::fields!) of its value, which takes less
+    /// fuel.
+    pub fn select<T>(
+        mut self,
+        fields: Fields<V, T>,
+    ) -> impl Iterator<Item = Result<(K, T), Status>> {
+        std::iter::from_fn(move || {
+            self.items.next().map(|row| row?.selected(self.versioning.as_ref(), &fields))
+        })
+    }
+}
+
 /// Returns the size of a page for the `limit` in a request: at most `most`, and `most` for 0.
 pub fn page_limit(asked: u32, most: usize) -> usize {
     if asked == 0 { most } else { most.min(asked as usize) }
@@ -288,6 +303,17 @@ impl Row {
         let value = decode(versioning, self.value)
             .map_err(|error| name::located(error, &self.stored_key))?;
         Ok((key, value))
+    }
+
+    fn selected<K: Key, V: Message + Default, T>(
+        self,
+        versioning: Option<&Versioning>,
+        fields: &Fields<V, T>,
+    ) -> Result<(K, T), Status> {
+        let key = self.key()?;
+        let values = select(versioning, self.value, fields)
+            .map_err(|error| name::located(error, &self.stored_key))?;
+        Ok((key, values))
     }
 }
 

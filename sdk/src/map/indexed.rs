@@ -17,6 +17,7 @@ use super::{AnyMap, Entries, Map, MapOf, Versioning, bounded, clip, remove};
 use crate::abi::Kind;
 use crate::collections::{Code, Collection, Feed};
 use crate::context::{Context, View};
+use crate::fields::Fields;
 use crate::item::{admit, check_size};
 use crate::key::{AsKey, Key, Prefix};
 use crate::local::{Declared, Listing};
@@ -166,6 +167,16 @@ impl<K, V: Message + Default> IndexedMap<K, V> {
     /// As [`Map::newest_version`].
     pub const fn newest_version(self, version: u32) -> Self {
         Self { entries: self.entries.newest_version(version), ..self }
+    }
+
+    /// As [`Map::select`].
+    pub fn select<Q: AsKey<K> + ?Sized, T>(
+        &self,
+        view: &View,
+        key: &Q,
+        fields: Fields<V, T>,
+    ) -> Result<Option<T>, Status> {
+        self.entries.select(view, key, fields)
     }
 }
 

@@ -9,6 +9,7 @@ use prost::Message;
 use prost::bytes::Bytes;
 
 use super::Map;
+use crate::fields::Fields;
 use crate::status::Status;
 use crate::value::{Value, take_known_version, with_version};
 
@@ -87,6 +88,18 @@ pub(super) fn decode<V: Value>(
         stored = versioning.current(stored)?;
     }
     V::from_stored(stored)
+}
+
+/// The same for some fields. A conversion still gets the whole value.
+pub(super) fn select<V: Message + Default, T>(
+    versioning: Option<&Versioning>,
+    mut stored: Bytes,
+    fields: &Fields<V, T>,
+) -> Result<T, Status> {
+    if let Some(versioning) = versioning {
+        stored = versioning.current(stored)?;
+    }
+    fields.decode(stored)
 }
 
 impl<K, V: Message + Default> Map<K, V> {

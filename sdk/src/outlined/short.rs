@@ -7,7 +7,7 @@ use prost::encoding::{self, DecodeContext, WireType};
 
 /// The value and the length of the varint at the start, if it has one or two bytes.
 #[inline(always)]
-pub(super) fn varint(bytes: &[u8]) -> Option<(u32, usize)> {
+pub(crate) fn varint(bytes: &[u8]) -> Option<(u32, usize)> {
     match *bytes {
         [only @ ..0x80, ..] => Some((only.into(), 1)),
         [low, high @ ..0x80, ..] => Some((u32::from(low & 0x7f) | u32::from(high) << 7, 2)),
@@ -41,7 +41,7 @@ pub(super) fn take_ascii(wire_type: WireType, input: &mut impl Buf) -> Option<St
 
 /// Takes eight bytes at a time also from a short text, unlike the standard library.
 #[inline(always)]
-fn is_ascii(bytes: &[u8]) -> bool {
+pub(crate) fn is_ascii(bytes: &[u8]) -> bool {
     let Some(last) = bytes.last_chunk() else {
         return bytes.iter().fold(0_u8, |all, byte| all | byte) < 0x80;
     };

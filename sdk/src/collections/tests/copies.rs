@@ -1,10 +1,12 @@
 //! Copies of maps, and the switch to them.
 
 use prost::Message;
+use prost_types::Timestamp;
 
 use super::*;
 use crate::abi::{Edit, FailedRow, Mode, RowEdit};
 use crate::collections::{MapCopy, Migration};
+use crate::fields;
 
 /// The key of each price, by that price.
 static KEYS: IndexedMap<u64, u32> = IndexedMap::new("keys", &[&BY_KEY]);
@@ -75,7 +77,11 @@ fn writes_after_any_step_reach_the_copies() {
 
 #[test]
 fn each_read_of_an_incomplete_copy_fails_its_call() {
-    let reads: [fn(&View); 13] = [
+    // The same rows as messages: a number is stored as its field 1.
+    const AS_MESSAGES: Map<u64, Timestamp> = Map::new("keys");
+    let reads: [fn(&View); 15] = [
+        |ctx| _ = AS_MESSAGES.select(ctx, &70, fields!(Timestamp { seconds })),
+        |ctx| _ = AS_MESSAGES.range(ctx, ..).select(fields!(Timestamp { seconds })).count(),
         |ctx| _ = KEYS.get(ctx, &70),
         |ctx| _ = KEYS.contains(ctx, &70),
         |ctx| _ = KEYS.range(ctx, ..).flatten().count(),
