@@ -1,7 +1,7 @@
 //! The shop in Rust. The benchmark puts this file into a new project, which has users' settings.
 
 use balsa_sdk::collections::Collections;
-use balsa_sdk::{Context, Index, IndexedMap, Item, Map, Status, View};
+use balsa_sdk::{Context, Index, IndexedMap, Item, Map, Status, View, fields};
 use proto::shop::v1::{Batch, Line, Number, Order, Orders, Question, Shop, ShopServer};
 
 mod proto;
@@ -48,8 +48,9 @@ impl Shop for Module {
 
     fn revenue(ctx: &View, Question { name, ticket }: Question) -> Result<Number, Status> {
         let mut value = 0;
-        for entry in BY_CUSTOMER.of(ctx, &name).limit(200) {
-            value += entry?.1.total;
+        for entry in BY_CUSTOMER.of(ctx, &name).limit(200).select(fields!(Order { total })) {
+            let (_, total) = entry?;
+            value += total;
         }
         Ok(Number { value, ticket })
     }

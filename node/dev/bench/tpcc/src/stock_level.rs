@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use balsa_sdk::{Status, View};
+use balsa_sdk::{Status, View, fields};
 
-use crate::proto::tpcc::v1::{StockLevelRequest, StockLevelResponse};
+use crate::proto::tpcc::v1::{OrderLine, Stock, StockLevelRequest, StockLevelResponse};
 use crate::tables::{DISTRICTS, ORDER_LINES, STOCK, missing};
 
 const RECENT_ORDERS: u32 = 20;
@@ -22,16 +22,16 @@ pub(crate) fn count_low(
     let end = (warehouse_id, district_id, district.next_order_id, 0);
     // An item counts once, however many lines have it.
     let mut item_ids = BTreeSet::new();
-    for entry in ORDER_LINES.range(ctx, start..end) {
-        let (_, line) = entry?;
-        item_ids.insert(line.item_id);
+    for entry in ORDER_LINES.range(ctx, start..end).select(fields!(OrderLine { item_id })) {
+        let (_, item_id) = entry?;
+        item_ids.insert(item_id);
     }
 
     let mut low_stock = 0;
     for item_id in item_ids {
         let stock_key = (warehouse_id, item_id);
-        let stock = STOCK.get(ctx, &stock_key)?.ok_or_else(|| missing("stock", stock_key))?;
-        if stock.quantity < threshold {
+        let quantity = STOCK.select(ctx, &stock_key, fields!(Stock { quantity }))?;
+        if quantity.ok_or_else(|| missing("stock", stock_key))? < threshold {
             low_stock += 1;
         }
     }
