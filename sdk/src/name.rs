@@ -79,6 +79,21 @@ pub(crate) fn begins(stored_key: &[u8], name: &str) -> bool {
     }
 }
 
+/// What follows `start` in a state key, if it begins with that.
+#[inline]
+pub(crate) fn after<'a>(stored_key: &'a [u8], start: &[u8]) -> Option<&'a [u8]> {
+    let (own, rest) = stored_key.split_at_checked(start.len())?;
+    (common_len(own, start) == start.len()).then_some(rest)
+}
+
+/// The length of the common prefix. The C library would compare byte by byte.
+pub(crate) fn common_len(one: &[u8], other: &[u8]) -> usize {
+    let words = one.as_chunks().0.iter().zip(other.as_chunks().0);
+    let equal = words.take_while(|(a, b)| u64::from_le_bytes(**a) == u64::from_le_bytes(**b));
+    let start = size_of::<u64>() * equal.count();
+    start + one[start..].iter().zip(&other[start..]).take_while(|(a, b)| a == b).count()
+}
+
 fn named(name: &str, end: u8, room: usize) -> Vec<u8> {
     let mut key = Vec::with_capacity(name.len() + 1 + room);
     key.extend_from_slice(name.as_bytes());

@@ -140,15 +140,7 @@ pub(super) fn admit(stored_key: &[u8]) -> Result<(), Status> {
 #[inline(never)]
 fn is_ahead(stored_key: &[u8]) -> bool {
     local::CONVERTED_ROW.with_borrow(|row| {
-        let common = common_len(row, stored_key);
+        let common = name::common_len(row, stored_key);
         stored_key.get(common) > row.get(common) && row[..common].contains(&name::MAP)
     })
-}
-
-/// The length of the common prefix. The C library would compare byte by byte.
-fn common_len(one: &[u8], other: &[u8]) -> usize {
-    let words = one.as_chunks().0.iter().zip(other.as_chunks().0);
-    let equal = words.take_while(|(a, b)| u64::from_le_bytes(**a) == u64::from_le_bytes(**b));
-    let start = size_of::<u64>() * equal.count();
-    start + one[start..].iter().zip(&other[start..]).take_while(|(a, b)| a == b).count()
 }

@@ -126,11 +126,19 @@ pub trait IndexOf<K, V>: Sync {
 
 /// A row of an index.
 #[doc(hidden)]
-#[derive(Debug, PartialEq)]
+#[derive(Debug)]
 pub struct IndexRow {
     stored_key: Vec<u8>,
     /// In a unique index: the length of the part that no other entry can have.
     unique_len: Option<usize>,
+}
+
+/// Each write compares the rows of its entry, so this takes eight bytes at a time.
+impl PartialEq for IndexRow {
+    fn eq(&self, other: &Self) -> bool {
+        self.unique_len == other.unique_len
+            && name::after(&self.stored_key, &other.stored_key).is_some_and(<[u8]>::is_empty)
+    }
 }
 
 impl<K, V> IndexedMap<K, V> {

@@ -72,7 +72,7 @@ impl Batch {
         // Name and key of the index, which neighbouring rows often share.
         let mut head = None;
         for _ in 0..entries.max(1) {
-            let key = head.and_then(|head| row.strip_prefix(head));
+            let key = head.and_then(|head| name::after(row, head));
             match key.or_else(|| (self.listed.key_of)(row)) {
                 Some(key) => {
                     head = Some(&row[..row.len() - key.len()]);
