@@ -318,8 +318,10 @@ impl Pages {
         self.range.page_bytes = page_bytes;
 
         self.done = !page.has_more();
-        self.range.continue_behind(page.last_key()?);
-        Some(page)
+        if !self.done {
+            self.range.continue_behind(page.last_key()?);
+        }
+        (!page.is_empty()).then_some(page)
     }
 }
 
