@@ -8,6 +8,7 @@ use prost_types::Any;
 
 use crate::abi::{self, Edit, Edited, FailedRow, Mode, RowEdit};
 use crate::context::Context;
+use crate::outlined;
 use crate::service::Reply;
 use crate::status::Status;
 
@@ -79,6 +80,7 @@ pub type WriteEdit = fn(&mut Context, Edit) -> Result<Edited, Status>;
 /// Decodes the input, and encodes the result.
 #[inline]
 pub fn answer_edit(ctx: &mut Context, input: Bytes, write: WriteEdit) -> Result<Reply, Status> {
-    let edit = Edit::decode(input).map_err(|_| Status::invalid_argument("the input is no Edit"))?;
+    let edit =
+        outlined::decode(input).map_err(|_| Status::invalid_argument("the input is no Edit"))?;
     Ok(Reply::Message(write(ctx, edit)?.encode_to_vec()))
 }

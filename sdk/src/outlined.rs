@@ -16,6 +16,17 @@ mod tests;
 pub use prost::*;
 pub(crate) use short::{is_ascii, varint as short_varint};
 
+/// Like [`Message::decode`], which would call a function for each key, and would reach the input
+/// through two references.
+pub(crate) fn decode<M: Message + Default>(mut input: bytes::Bytes) -> Result<M, DecodeError> {
+    let mut message = M::default();
+    while !input.is_empty() {
+        let (tag, wire_type) = short::take_key(&mut input)?;
+        message.merge_field(tag, wire_type, &mut input, encoding::DecodeContext::default())?;
+    }
+    Ok(message)
+}
+
 /// What derived code calls, under the names that it expects.
 pub mod encoding {
     pub use prost::encoding::*;

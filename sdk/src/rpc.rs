@@ -8,6 +8,7 @@ use prost::bytes::Bytes;
 
 use crate::context::View;
 use crate::imports;
+use crate::outlined;
 use crate::service::Kind;
 use crate::status::Status;
 
@@ -36,7 +37,7 @@ pub fn invoke<Request: Message, Response: Message + Default>(
     request: &Request,
 ) -> Result<Response, Status> {
     let reply = Bytes::from(imports::invoke(rpc.path, &request.encode_to_vec())?);
-    Ok(Response::decode(reply).unwrap_or_else(|error| undecodable(rpc.path, &error)))
+    Ok(outlined::decode(reply).unwrap_or_else(|error| undecodable(rpc.path, &error)))
 }
 
 /// A status would tell the caller that the callee has changed nothing.

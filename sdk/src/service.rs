@@ -8,6 +8,7 @@ use prost::bytes::{Buf, Bytes};
 
 use crate::context::Context;
 use crate::imports;
+use crate::outlined;
 use crate::sender::Sender;
 use crate::status::Status;
 
@@ -191,7 +192,7 @@ pub(crate) fn with_frame<Pointer: Copy>(function: Pointer) -> Pointer {
 }
 
 fn decode<Request: Message + Default>(input: Bytes) -> Result<Request, Status> {
-    Request::decode(input).map_err(|error| undecodable(&error))
+    outlined::decode(input).map_err(|error| undecodable(&error))
 }
 
 /// Not generic, so a module contains it only once.

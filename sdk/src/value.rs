@@ -16,6 +16,7 @@ use prost::Message;
 use prost::bytes::{Buf, Bytes};
 use prost::encoding::{encode_varint, encoded_len_varint};
 
+use crate::outlined;
 use crate::status::Status;
 
 /// A value that can be stored. Implemented for all protobuf messages of prost, which include `u64`,
@@ -45,7 +46,7 @@ impl<M: Message + Default> Value for M {
         if stored.starts_with(&VERSION_TAG) {
             take_known_version(&mut stored, 0)?;
         }
-        M::decode(stored).map_err(|error| undecodable(&error))
+        outlined::decode(stored).map_err(|error| undecodable(&error))
     }
 }
 

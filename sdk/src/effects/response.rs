@@ -4,6 +4,7 @@ use prost::Message;
 use prost::bytes::Bytes;
 
 use crate::abi;
+use crate::outlined;
 use crate::status::{Code, Status};
 
 /// The answer to an HTTP request.
@@ -81,7 +82,7 @@ impl<M: Message + Default> Protocol for Result<M, Status> {
         }
         // The target has acted, so the handler must not get this as the target's error.
         let undecodable = |error| Status::internal(format!("the answer does not decode: {error}"));
-        M::decode(response.body).map(Ok).map_err(undecodable)
+        outlined::decode(response.body).map(Ok).map_err(undecodable)
     }
 
     fn into_wire(self) -> abi::Response {

@@ -7,6 +7,7 @@ use super::response::Protocol;
 use super::{Handler, Outcome, Response, Target};
 use crate::abi;
 use crate::context::View;
+use crate::outlined;
 use crate::private::EffectsInvariant;
 use crate::rpc::Rpc;
 use crate::status::Status;
@@ -111,7 +112,7 @@ impl<Tag, R: Protocol> Sent<Tag, R> {
 
     /// The message of a gRPC request.
     pub fn message<M: Message + Default>(&self) -> Result<M, Status> {
-        M::decode(self.body.clone())
+        outlined::decode(self.body.clone())
             .map_err(|error| Status::internal(format!("the request does not decode: {error}")))
     }
 }

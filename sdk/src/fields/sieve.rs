@@ -8,7 +8,7 @@ use prost::Message;
 use prost::bytes::{Buf, Bytes};
 use prost::encoding::encode_varint;
 
-use crate::outlined::{is_ascii, short_varint};
+use crate::outlined::{self, is_ascii, short_varint};
 
 /// Learning a type costs as much as decoding a few rows, so the first rows stay whole.
 const WHOLE_ROWS: u32 = 3;
@@ -63,7 +63,7 @@ pub struct Sieve {
 impl Sieve {
     #[doc(hidden)]
     pub const fn new<M: Message + Default>(sample: fn(bool) -> Vec<u8>) -> Self {
-        let decodes = |encoded: Bytes| M::decode(encoded).is_ok();
+        let decodes = |encoded: Bytes| outlined::decode::<M>(encoded).is_ok();
         Self { tables: Vec::new(), whole_rows_left: WHOLE_ROWS, sample, decodes }
     }
 

@@ -2,7 +2,7 @@
 #![allow(unsafe_code)]
 
 use prost::DecodeError;
-use prost::bytes::{Buf, BufMut};
+use prost::bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{self, DecodeContext, WireType};
 
 /// The value and the length of the varint at the start, if it has one or two bytes.
@@ -13,6 +13,24 @@ pub(crate) fn varint(bytes: &[u8]) -> Option<(u32, usize)> {
         [low, high @ ..0x80, ..] => Some((u32::from(low & 0x7f) | u32::from(high) << 7, 2)),
         _ => None,
     }
+}
+
+/// Reads the key of a field. Only usual keys of one byte take the short way.
+#[inline(always)]
+pub(super) fn take_key(input: &mut Bytes) -> Result<(u32, WireType), DecodeError> {
+    match **input {
+        [key @ 8..0x80, ..] if key & 5 == 0 => {
+            input.advance(1);
+            let wire_type = if key & 2 == 0 { WireType::Varint } else { WireType::LengthDelimited };
+            Ok(((key >> 3).into(), wire_type))
+        }
+        _ => any_key(input),
+    }
+}
+
+#[inline(never)]
+fn any_key(input: &mut Bytes) -> Result<(u32, WireType), DecodeError> {
+    encoding::decode_key(input)
 }
 
 /// Reads any other varint, or returns the error of prost.

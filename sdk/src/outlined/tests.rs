@@ -95,7 +95,9 @@ proptest! {
         let [changed, end] = places.map(|place| place.index(bytes.len()));
         bytes[changed] = byte;
         for bytes in [&bytes[..], &bytes[..end]] {
-            prop_assert_eq!(shown(Ours::decode(bytes)), shown(Theirs::decode(bytes)));
+            let expected = shown(Theirs::decode(bytes));
+            prop_assert_eq!(&shown(Ours::decode(bytes)), &expected);
+            prop_assert_eq!(&shown(super::decode::<Ours>(bytes.to_vec().into())), &expected);
         }
     }
 }
