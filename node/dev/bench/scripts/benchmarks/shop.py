@@ -4,6 +4,7 @@ import argparse
 import contextlib
 import json
 import os
+import shutil
 import subprocess
 import sys
 from collections.abc import Callable
@@ -26,7 +27,7 @@ from .clusters import (
     turns,
 )
 from .postgres import PORTS, start_postgres
-from .projects import ROOT, build
+from .projects import ROOT, build_project, create, install_packages
 from .report import Figures, Rounds, markdown, number, ratios, spreads, with_range
 
 EXAMPLES = ROOT / "sdk/typescript/examples"
@@ -65,11 +66,24 @@ class Shop(NamedTuple):
         return figures
 
 
+def build(binary: str, language: str, project: Path) -> str:
+    """Returns the path of the .wasm file. With the SDK of 0.5.0, the sum decodes whole rows."""
+    say(f"building the module shop in {language}")
+    create(binary, language, project, PROTO, [SOURCES[language]])
+    if language == "Rust" and not (project / "balsa-sdk/src/fields.rs").exists():
+        source = project / "src/lib.rs"
+        whole = "map(|entry| entry.map(|(id, order)| (id, order.total)))"
+        code = source.read_text().replace("select(fields!(Order { total }))", whole)
+        source.write_text(code.replace(", fields};", "};"))
+    install_packages(language, project)
+    return str(shutil.copy(build_project(binary, project), project / "shop.wasm"))
+
+
 def in_balsa(
     stack: contextlib.ExitStack, args: argparse.Namespace, at: int, binary: str, language: str
 ) -> Shop:
     project = Path(scratch(stack), "shop").absolute()
-    module = build(binary, language, project, PROTO, [SOURCES[language]])
+    module = build(binary, language, project)
     cluster = Balsa(scratch(stack), PORT + PORT_STEP * at, binary)
     started(stack, cluster, "--module", module)
     return Shop(
