@@ -18,9 +18,7 @@ use rustix::fs::{
     Advice, AtFlags, CWD, MemfdFlags, StatxFlags, fadvise, linkat, memfd_create, statfs, statx,
 };
 use rustix::param::page_size;
-use rustix::process::{
-    Resource, Signal, getrlimit, set_parent_process_death_signal, setpriority_process,
-};
+use rustix::process::{Resource, Signal, getrlimit, set_parent_process_death_signal};
 use rustix::thread::disable_transparent_huge_pages;
 
 use super::{Birth, Platform, Portable};
@@ -174,11 +172,6 @@ impl Platform for Linux {
     fn is_data_loss(&self, error: &io::Error) -> bool {
         Portable.is_data_loss(error)
             || matches!(error.raw_os_error(), Some(libc::ENODATA | libc::EUCLEAN))
-    }
-
-    fn lower_thread_priority(&self) {
-        // Elsewhere, this affects the whole process.
-        let _ = setpriority_process(None, 19);
     }
 
     fn die_with_parent(&self) -> io::Result<()> {

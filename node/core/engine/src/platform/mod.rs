@@ -122,9 +122,6 @@ pub trait Platform {
         None
     }
 
-    /// Gives this thread the lowest priority, if that leaves the other threads as they are.
-    fn lower_thread_priority(&self) {}
-
     /// Has this process killed when its current parent ends.
     fn die_with_parent(&self) -> io::Result<()> {
         let parent = getppid();

@@ -189,14 +189,12 @@ impl Database {
     }
 
     /// Reads rows into the cache in the background. Otherwise, the first commands after a start
-    /// would wait for the disk at almost every page.
+    /// would wait for the disk at almost every page. The thread has the normal priority, or it
+    /// would hardly run on a busy node, which needs it most.
     fn fill_cache(&mut self) -> Result<(), Error> {
         let (redb, pages) = (self.file.redb.clone(), self.file.pages.clone());
         let cache_bytes = self.layout.cache_bytes;
-        self.spawn("fill-cache", move || {
-            crate::platform::current().lower_thread_priority();
-            read_rows(&redb, &pages, cache_bytes)
-        })
+        self.spawn("fill-cache", move || fill(&redb, &pages, cache_bytes))
     }
 
     /// Starts a thread that reads the file, and reports if it fails.
@@ -452,6 +450,19 @@ impl Drop for Incoming {
             let _ = self.layout.directory.disk.remove(path);
         }
     }
+}
+
+/// Runs [`read_rows`]. If that will need most of the file, the disk reads it in large sections.
+fn fill(redb: &redb::Database, pages: &Pages, cache_bytes: usize) -> Result<(), Error> {
+    let file_bytes = pages.committed().file_bytes;
+    // redb doubles a file that is full, so half of it may be unused.
+    if file_bytes / 2 <= cache_bytes as u64 {
+        pages.sections.want(file_bytes);
+    }
+
+    let filled = read_rows(redb, pages, cache_bytes);
+    pages.sections.want(0);
+    filled
 }
 
 /// Reads the first rows, until their pages fill the cache or the file is closed for writing.

@@ -6,6 +6,8 @@
 use std::cell::Cell;
 use std::ops::Range;
 
+use parking_lot::Mutex;
+
 use super::sums::PAGE_BYTES;
 
 const PAGE: u64 = PAGE_BYTES as u64;
@@ -15,12 +17,42 @@ const GAP_BYTES_MAX: u64 = 2 * PAGE;
 const RUN_READS_MIN: u64 = 8;
 /// Linux cuts longer advice down to a size that is at least this, by default.
 const SPAN_BYTES_MAX: u64 = 128 * 1024;
+/// What is fetched together while all of a file is wanted.
+const SECTION_BYTES: u64 = 8 * SPAN_BYTES_MAX;
 /// The first byte of redb's inner pages.
 const BRANCH: u8 = 2;
 
 thread_local! {
     /// Where the last read of this thread has ended, and about how many were in a row.
     static RUN: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
+}
+
+/// For each section of a file, whether it is still to be fetched. The default wants none.
+///
+/// Checkpoints scatter the pages of neighbouring rows, so a walk through all rows would ask the
+/// disk for each page alone.
+#[derive(Debug, Default)]
+pub(super) struct Sections(Mutex<Vec<bool>>);
+
+impl Sections {
+    /// Wants the sections with the first `bytes` of the file, and no others.
+    pub(super) fn want(&self, bytes: u64) {
+        *self.0.lock() = vec![true; bytes.div_ceil(SECTION_BYTES) as usize];
+    }
+
+    /// The section around `offset`, if it is wanted. Each is returned only once, because the system
+    /// may have no room to keep it.
+    pub(super) fn take(&self, offset: u64) -> Vec<Range<u64>> {
+        let number = offset / SECTION_BYTES;
+        let is_wanted = self.0.lock().get_mut(number as usize).is_some_and(std::mem::take);
+        if !is_wanted {
+            return Vec::new();
+        }
+
+        let section = number * SECTION_BYTES..(number + 1) * SECTION_BYTES;
+        let starts = section.step_by(SPAN_BYTES_MAX as usize);
+        starts.map(|start| start..start + SPAN_BYTES_MAX).collect()
+    }
 }
 
 /// Notes a read of this thread. Returns what follows it, if it continues a run.

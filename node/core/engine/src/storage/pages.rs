@@ -64,6 +64,7 @@ pub(super) struct Pages {
     gathered: Mutex<Option<Gathered>>,
     pub(super) seal: Seal,
     pub(super) pace: Pace,
+    pub(super) sections: hints::Sections,
     fetched_bytes: AtomicU64,
     damage: OnceLock<String>,
     /// Set when the file is the state.
@@ -117,6 +118,7 @@ impl Pages {
             gathered: Mutex::default(),
             seal: Seal::default(),
             pace: Pace::default(),
+            sections: hints::Sections::default(),
             fetched_bytes: AtomicU64::new(0),
             damage: OnceLock::new(),
             reporter: OnceLock::new(),
@@ -370,6 +372,7 @@ impl StorageBackend for Backend {
         if has_waited {
             let mut next = self.0.unsynced.lock().read_after(offset);
             next.extend(after_run);
+            next.extend(self.0.sections.take(offset));
             self.0.prefetch(next);
         }
         fetched.map_err(io::Error::other)

@@ -336,3 +336,23 @@ fn a_start_fills_the_whole_cache_and_reads_no_further() {
     read_rows(&file.redb, &file.pages, cache_bytes).unwrap();
     assert_eq!(file.pages.fetched_bytes() / (16 * 1024), 64);
 }
+
+#[test]
+fn a_start_reads_scattered_pages_in_large_sections() {
+    let disk = SimDisk::default();
+    let mut store = Store::simulated(&disk).unwrap();
+    for step in [1, 11, 13] {
+        for key in (0..2000).step_by(step) {
+            store.set(&format!("{key:04}"), Some(&"v".repeat(1000)));
+        }
+        store.checkpoint().unwrap();
+    }
+
+    let disk = disk.after_kill();
+    let cache_bytes = 16 * 1024 * 1024;
+    let directory = Directory::prepare(Arc::new(disk.clone()), Path::new("d")).unwrap();
+    let file = Layout { directory, cache_bytes: 0 }.open_state(true).unwrap();
+    disk.drop_cache();
+    fill(&file.redb, &file.pages, cache_bytes).unwrap();
+    assert!((1..30).contains(&disk.misses().waits), "{:?}", disk.misses());
+}

@@ -22,7 +22,7 @@ use crate::testing::sim_disk::{Dice, SimDisk};
 const FILE: &str = "d/state/state.redb";
 const SUMS: &str = "d/state/state.sums";
 const MARKER: &str = "d/state/damaged";
-/// How long a test waits for a thread of the lowest priority.
+/// How long a test waits for a thread in the background.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
