@@ -3,8 +3,9 @@
 //! Such a checkpoint is expensive, and the next one would write many of the same pages again. A
 //! small one is cheap and keeps restarts short, so it is never put off.
 
-/// New changes in one period, from which on its checkpoint may be put off.
-const BUSY_BYTES: usize = 16 * 1024 * 1024;
+/// New changes in one period, from which on its checkpoint may be put off. Scattered rows
+/// each have a page of their own, so that checkpoint can already write ten times as much.
+const BUSY_BYTES: usize = 2 * 1024 * 1024;
 
 /// Counts the periods that a node's timer ends, and the changes in them.
 #[derive(Debug, Default)]
@@ -56,7 +57,7 @@ mod tests {
 
     #[test]
     fn a_checkpoint_is_put_off_only_while_commands_change_much_and_not_for_ever() {
-        assert_eq!(checkpoints(&[1, 15, 0], 6), [1, 2, 3]);
+        assert_eq!(checkpoints(&[1, 1, 0], 6), [1, 2, 3]);
         assert_eq!(checkpoints(&[20; 13], 6), [6, 12]);
         assert_eq!(checkpoints(&[20, 20, 1, 1], 6), [3, 4]);
         assert_eq!(checkpoints(&[20; 3], 1), [1, 2, 3]);
