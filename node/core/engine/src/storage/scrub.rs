@@ -6,6 +6,8 @@
 //! commit, it continues in that one at the same key. If commits keep it from getting any further,
 //! the next one waits for a step. Its thread has the normal priority, since its rate is limited.
 
+mod runs;
+
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,6 +16,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::{Mutex, MutexGuard};
 
+use self::runs::Runs;
 use super::pages::Pages;
 use super::sums::Commit;
 use super::view::open_table;
@@ -136,9 +139,10 @@ impl Scrub {
     /// Reads pages while `commit` is the last one.
     fn reader(&self, commit: Commit) -> impl Fn(u64, &mut [u8]) -> Result<(), Error> + use<> {
         let (pages, scrubbed) = (self.pages.clone(), self.scrubbed.clone());
+        let runs = Mutex::new(Runs::default());
         move |offset, bytes| {
             pages.check()?;
-            pages.read_from_disk(offset, bytes)?;
+            runs.lock().read(&pages, &commit.header, offset, bytes)?;
             // After the read: a reused page matches its new checksum.
             if pages.committed() != commit || pages.seal.is_set() {
                 return Err(redb::Error::DatabaseClosed.into());
