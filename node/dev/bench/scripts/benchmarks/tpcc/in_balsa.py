@@ -140,9 +140,12 @@ class InBalsa:
         os.sync()
         self.nodes = self.new_nodes(stack)
         self.nodes.serve(stack)
-        # The nodes are busy until they have read their state into the cache.
-        self.nodes.settle(0)
+        self.wait_for_caches()
         self.leader = self.nodes.leader()
+
+    def wait_for_caches(self) -> None:
+        """The nodes are busy until they have read their state into the cache."""
+        self.nodes.settle(0)
 
     def new_nodes(self, stack: contextlib.ExitStack) -> Nodes:
         return Nodes(self.directory)
