@@ -22,6 +22,14 @@
 //! So the higher of the log store's and the network's commit index is a read index. A restart may
 //! lose both, but a node that restarts never leads in the same term again. The argument needs no
 //! lease and no synchronized clocks. It asks of followers only what Raft does.
+//!
+//! Point 1 needs only that each node of a majority was still in term T after the query arrived. So
+//! a follower that asks for a read index also confirms its term. In a cluster of three, it makes a
+//! majority with the leader, which then needs no heartbeats.
+
+use std::collections::BTreeSet;
+
+use balsa_protocol::ids::NodeId;
 
 use super::Cluster;
 use crate::raft::types::LogId;
@@ -49,6 +57,31 @@ impl Cluster {
         let term = self.leading_term()?;
         LeaderCommit::new(term, self.log.committed()?, self.network.sent_commit_index())
     }
+
+    /// The term in which this node accepts `leader`, if it has voted in no later one. This reads
+    /// the log, because Raft stores a vote before it sends it, and may report it later.
+    pub fn followed_term(&self, leader: NodeId) -> Option<u64> {
+        let term = self.open_term().ok()?;
+        let vote = self.log.vote()?;
+        let is_for_leader = vote.is_committed() && vote.leader_id.voted_for == leader;
+        (is_for_leader && vote.leader_id.term == term).then_some(term)
+    }
+
+    /// A read index for the queries that `follower` had when it took its
+    /// [`followed_term`](Self::followed_term). `None` unless both nodes together confirm `term`.
+    pub fn read_index_for(&self, follower: NodeId, term: u64) -> Option<u64> {
+        let commit = self.leader_commit().filter(|commit| commit.term == term)?;
+        let still_leads = self.followed_term(self.own_id()) == Some(term);
+
+        let membership = self.membership();
+        let voters = membership.membership().get_joint_config();
+        (still_leads && are_majority([self.own_id(), follower], voters)).then_some(commit.index)
+    }
+}
+
+/// Whether two nodes are a majority of each set of `voters`.
+fn are_majority(nodes: [NodeId; 2], voters: &[BTreeSet<NodeId>]) -> bool {
+    voters.iter().all(|set| set.iter().filter(|id| nodes.contains(id)).count() > set.len() / 2)
 }
 
 #[cfg(test)]
@@ -61,6 +94,20 @@ mod tests {
         let index = |sent| LeaderCommit::new(3, log_id(3, 10), sent).map(|commit| commit.index);
         assert_eq!(index(9), Some(10), "the followers have not been told yet");
         assert_eq!(index(12), Some(12), "they have been told before the log store");
+    }
+
+    #[test]
+    fn two_nodes_confirm_a_term_only_among_few_voters() {
+        let confirm = |nodes: [u64; 2], sets: &[&[u64]]| {
+            let voters: Vec<BTreeSet<_>> =
+                sets.iter().map(|ids| ids.iter().copied().map(NodeId).collect()).collect();
+            are_majority(nodes.map(NodeId), &voters)
+        };
+        assert!(confirm([1, 2], &[&[1, 2, 3]]));
+        assert!(!confirm([1, 4], &[&[1, 2, 3]]), "a learner");
+        assert!(!confirm([1, 1], &[&[1, 2, 3]]), "the leader alone");
+        assert!(!confirm([1, 2], &[&[1, 2, 3, 4]]));
+        assert!(!confirm([1, 2], &[&[1, 2, 3], &[1, 3, 4]]), "a joint membership");
     }
 
     #[test]

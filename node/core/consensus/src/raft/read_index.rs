@@ -3,6 +3,7 @@
 //! The leader confirms its leadership with a round of heartbeats that starts *after* the query
 //! arrived. Its commit index at that start is the read index. One round serves all queries that are
 //! waiting when it starts. A follower gets the read index from the leader, also in rounds.
+//! Its request can [replace the heartbeats](crate::cluster::Cluster::read_index_for).
 //! A query at the leader mostly needs only the confirmation, because it has taken its read index
 //! when it [arrived](crate::cluster::Cluster::leader_commit).
 //!

@@ -32,10 +32,15 @@ struct Counts {
 impl Outages {
     /// Notes that a majority has confirmed this node as the leader of `term`.
     pub(super) fn note_confirmed(&self, term: u64, now: Instant) {
-        let last = self.confirmed.lock().replace((term, now));
-        if last.is_none_or(|(then, at)| then != term || now - at > GAP) {
+        if self.is_under_way(term, now) {
             self.counts.send_modify(|counts| counts.ended += 1);
         }
+        *self.confirmed.lock() = Some((term, now));
+    }
+
+    /// Whether a confirmation of `term` would now end an outage.
+    pub(super) fn is_under_way(&self, term: u64, now: Instant) -> bool {
+        self.confirmed.lock().is_none_or(|(then, at)| then != term || now - at > GAP)
     }
 
     /// Waits until the time has to be renewed, and returns the number of the outage.

@@ -105,16 +105,33 @@ impl Quorum {
 
     /// Confirms this node's lead for a request of any node, and returns the committed index. The
     /// index of a query also has the present log time.
-    pub(crate) async fn answer_read_index(&self, request: ReadIndexRequest) -> Result<u64> {
-        let committed = self.confirm_own_lead().await?;
+    pub(crate) async fn answer_read_index(
+        &self,
+        from: NodeId,
+        request: ReadIndexRequest,
+    ) -> Result<u64> {
         if !request.for_query {
-            return Ok(committed);
+            return self.confirm_own_lead().await;
         }
+        let committed = match self.confirmed_by_request(from, request) {
+            Some(committed) => committed,
+            None => self.confirm_own_lead().await?,
+        };
 
         match tokio::time::timeout(CONFIRM_TIMEOUT, self.outages.renewed_at()).await {
             Ok(renewed) => Ok(committed.max(renewed)),
             Err(_) => Err(ServiceError::NotReady("log time is still from before an outage".into())),
         }
+    }
+
+    /// The committed index, if the request of a follower is all the confirmation that it needs.
+    fn confirmed_by_request(&self, from: NodeId, request: ReadIndexRequest) -> Option<u64> {
+        let term = request.followed_term?;
+        // Only heartbeats show that this leader can commit, and so keep the log time up to date.
+        if self.outages.is_under_way(term, Instant::now()) {
+            return None;
+        }
+        self.cluster.read_index_for(from, term)
     }
 
     pub(crate) fn outages(&self) -> &Outages {
@@ -179,12 +196,12 @@ impl Quorum {
 
     /// Has the leader confirm that it leads; returns the index that is committed then.
     async fn confirm_leader(&self) -> Result<u64> {
-        self.ask_leader(ReadIndexRequest { for_query: false }).await
+        self.ask_leader(ReadIndexRequest { for_query: false, followed_term: None }).await
     }
 
     async fn ask_leader(&self, request: ReadIndexRequest) -> Result<u64> {
         match self.cluster.leader() {
-            Leader::This => self.answer_read_index(request).await,
+            Leader::This => self.answer_read_index(self.cluster.own_id(), request).await,
             Leader::Other(id, member) => {
                 let asked = self.ask_read_index(id, &member.peer_addr, request);
                 self.cluster.unless_replaced(asked).await.unwrap_or(Err(ServiceError::NoLeader))
@@ -200,7 +217,8 @@ impl Quorum {
         request: ReadIndexRequest,
     ) -> Result<u64> {
         let peers = self.cluster.peers();
-        let request = peers.addressed(id, request);
+        let followed_term = self.cluster.followed_term(id);
+        let request = peers.addressed(id, ReadIndexRequest { followed_term, ..request });
         let (purpose, rpc) = (Purpose::Heartbeat, PeerClient::read_index);
         match peers.send(addr, purpose, ASK_TIMEOUT, request, rpc).await.map(|it| it.result) {
             Ok(Some(Answer::Index(index))) => Ok(index),
@@ -211,7 +229,8 @@ impl Quorum {
 
     /// Confirms an index, and waits until it can be read here.
     async fn linearizable_round(&self) -> Result<u64> {
-        let index = self.ask_leader(ReadIndexRequest { for_query: true }).await?;
+        let request = ReadIndexRequest { for_query: true, followed_term: None };
+        let index = self.ask_leader(request).await?;
         self.applied.wait_published(index, Instant::now() + CONFIRM_TIMEOUT).await?;
         debug_assert!(self.applied.view().index() >= index, "a published index can be read");
         Ok(index)

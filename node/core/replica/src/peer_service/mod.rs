@@ -184,9 +184,9 @@ impl Peer for PeerService {
         request: Request<pb::ReadIndexRequest>,
     ) -> Answer<pb::ReadIndexResponse> {
         use pb::read_index_response::Result as Pb;
-        let (_, message) = self.admit(request)?;
+        let (from, message) = self.admit(request)?;
         let index = match self.cluster.is_leader() {
-            true => self.quorum.answer_read_index(message).await,
+            true => self.quorum.answer_read_index(from, message).await,
             false => Err(ServiceError::NotLeader { leader: None }),
         };
         let result = index.map_or_else(|error| Pb::Failure((&error).into()), Pb::Index);
