@@ -139,6 +139,11 @@ impl<B: Backend> Admitted<'_, B> {
         Client { lease, shows_traps, usage: Arc::clone(usage) }
     }
 
+    /// Whether the call is known to be gRPC itself, so that nothing translates its response.
+    pub(super) fn is_untranslated(&self) -> bool {
+        matches!(self.body, Either::Left(_))
+    }
+
     /// Gives up the headers, and returns the charge for them and the request.
     pub(super) fn release(&mut self) -> Charge {
         self.headers = HeaderMap::new();

@@ -16,6 +16,9 @@ use crate::api::wire::status::{of_error, outcome_for};
 use crate::api::wire::{large, message, metadata};
 use crate::boxed::boxed;
 
+/// A larger reply takes several frames of HTTP/2 anyway, so it is not copied behind its prefix.
+const COPIED_BYTES_MAX: usize = 16 * 1024;
+
 pub(super) async fn run<B: Backend>(call: &mut Admitted<'_, B>) -> Result<Answer, Status> {
     let kind = call.record.route.method.kind;
     // Reading the request can give up the headers, which say how long the call waits.
@@ -102,8 +105,12 @@ pub(super) fn answer<B: Backend>(
     })?;
 
     metadata::append(&mut headers, set.iter().filter(|it| !it.is_trailer));
-    let content = Content::Whole(message::reply(&message, &set, charge));
-    Ok(Answer { headers, index: Some(index), replayed, content })
+    let body = if message.len() > COPIED_BYTES_MAX && call.is_untranslated() {
+        message::reply_in_pieces(message, &set, charge)
+    } else {
+        message::reply(&message, &set, charge)
+    };
+    Ok(Answer { headers, index: Some(index), replayed, content: Content::Whole(body) })
 }
 
 /// Runs a command in a task of its own: neither a deadline nor a client that hangs up cancels it.

@@ -18,7 +18,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::json;
-use super::message::{PREFIX_BYTES, charged};
+use super::message::{self, PREFIX_BYTES, charged};
 use super::status::of_error;
 use crate::transport::{Charge, Share, Usage};
 
@@ -27,8 +27,7 @@ const KEPT_BYTES_MAX: usize = 4 * 1024;
 
 /// The prefix of `message`, if that is a large one.
 pub(crate) fn prefix(message: &[u8]) -> Option<Bytes> {
-    let len = u32::try_from(message.len()).expect("a result's limit is below 4 GiB");
-    (message.len() > RESULT_BYTES_MAX).then(|| [&[0][..], &len.to_be_bytes()].concat().into())
+    (message.len() > RESULT_BYTES_MAX).then(|| message::prefix(message))
 }
 
 /// What any message takes of its client's share.

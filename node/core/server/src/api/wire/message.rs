@@ -18,7 +18,7 @@ use std::time::Duration;
 use balsa_engine::state_machine::SequenceKey;
 use balsa_protocol::Reason;
 use balsa_protocol::command::Metadatum;
-use balsa_protocol::limits::{IDEMPOTENCY_KEY_BYTES_MAX, REQUEST_BYTES_MAX};
+use balsa_protocol::limits::{IDEMPOTENCY_KEY_BYTES_MAX, REQUEST_BYTES_MAX, RESULT_BYTES_MAX};
 use balsa_replica::service::Consistency;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -306,15 +306,27 @@ pub(crate) fn charged(bytes: Bytes, charge: impl Send + 'static) -> Bytes {
 
 /// The body of a success, with the trailers among the module's `metadata`.
 pub(crate) fn reply(message: &Bytes, metadata: &[Metadatum], charge: Charge) -> Body {
-    let end = success(metadata.iter().filter(|it| it.is_trailer));
-    if let Some(prefix) = super::large::prefix(message) {
-        let frames = [Frame::data(prefix), Frame::data(charged(message.clone(), charge)), end];
-        return Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, Status>))));
+    if message.len() > RESULT_BYTES_MAX {
+        return reply_in_pieces(message.clone(), metadata, charge);
     }
+    let end = success(metadata.iter().filter(|it| it.is_trailer));
     let mut framed = BytesMut::with_capacity(PREFIX_BYTES + message.len());
     frame(message, &mut framed);
     let frames = [Frame::data(charged(framed.freeze(), charge)), end];
     Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, Status>))))
+}
+
+/// The same without a copy of `message`: its prefix has a frame of its own.
+pub(crate) fn reply_in_pieces(message: Bytes, metadata: &[Metadatum], charge: Charge) -> Body {
+    let end = success(metadata.iter().filter(|it| it.is_trailer));
+    let frames = [Frame::data(prefix(&message)), Frame::data(charged(message, charge)), end];
+    Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, Status>))))
+}
+
+/// What precedes `message`, which is not compressed.
+pub(crate) fn prefix(message: &[u8]) -> Bytes {
+    let len = u32::try_from(message.len()).expect("a result's limit is below 4 GiB");
+    [&[0][..], &len.to_be_bytes()].concat().into()
 }
 
 /// The last frame of a success, with these trailers of its module.
