@@ -26,6 +26,8 @@ NODES = range(3)
 CHECKPOINT_SECONDS = 20
 # The value of `storage.cache_bytes` in k8s/base.
 SMALL_CACHE = "64 MiB"
+# The keys and values of the loads whose names end in "-100k".
+LARGE_VALUES = "--keys=100 --value-size=102400"
 
 T = TypeVar("T")
 
@@ -156,13 +158,17 @@ class Cluster(Nodes):
     def keep_history(self, is_needed: bool) -> None:
         """Turns the history for watchers on or off. etcd always has one."""
 
-    def bench(self, command: str, *options: str, on_all: bool = False) -> subprocess.Popen[str]:
-        """Starts balsa-bench, and waits until it measures. Requests go to the leader, or to all
-        nodes with `on_all`. Watchers are always on all nodes."""
+    def bench(
+        self, command: str, *options: str, on_all: bool = False, on_follower: bool = False
+    ) -> subprocess.Popen[str]:
+        """Starts balsa-bench, and waits until it measures. Requests go to the leader, to all nodes
+        with `on_all`, or to another node with `on_follower`. Watchers are always on all nodes."""
         is_watch = command == "watch"
         self.keep_history(is_watch)
         leader = self.leader()
         nodes = sorted(NODES, key=lambda node: node != leader) if is_watch or on_all else [leader]
+        if on_follower:
+            nodes = [(leader + 1) % len(NODES)]
         arguments = [command, *options, "--endpoints", self.endpoints(nodes), *self.options]
         process = subprocess.Popen(["balsa-bench", *arguments], stdout=subprocess.PIPE, text=True)
         self.generators.append(process)
@@ -176,9 +182,23 @@ class Cluster(Nodes):
             output(self.bench("fill", f"--keys={keys}", "--batches", "--in-flight=16"))
             self.keys = keys
 
-    def measure(self, load: str, arguments: str, seconds: int) -> Figures:
+    def fill_for(self, load: str, keys: int) -> None:
+        """Writes the keys that a load reads."""
+        if not load.endswith("-100k"):
+            self.fill(keys)
+            return
+        output(self.bench("fill", *LARGE_VALUES.split()))
+        # The next load needs small values again.
+        self.keys = 0
+
+    def begin(self, load: str, arguments: str, seconds: int) -> subprocess.Popen[str]:
+        """Starts a load. The end of its name says which nodes get it."""
         options = [*arguments.split(), f"--duration={seconds}s"]
-        process = self.bench(*options, on_all=load.endswith("-all"))
+        on_all = load.endswith("-all")
+        return self.bench(*options, on_all=on_all, on_follower=load.endswith("-follower"))
+
+    def measure(self, load: str, arguments: str, seconds: int) -> Figures:
+        process = self.begin(load, arguments, seconds)
         cpu = self.cpu_seconds()
         figures: Figures = json.loads(output(process))
         figures["cpu_us"] = (self.cpu_seconds() - cpu) / figures.pop("answered") * 1e6

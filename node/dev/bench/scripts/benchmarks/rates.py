@@ -5,7 +5,7 @@ import contextlib
 import signal
 import sys
 
-from .clusters import CHECKPOINT_SECONDS, NODES, Cluster, turns
+from .clusters import CHECKPOINT_SECONDS, LARGE_VALUES, NODES, Cluster, turns
 from .hosts import start_stores
 from .report import Figures, Rounds, Tables, picture, spread, table, with_ratios
 
@@ -23,17 +23,22 @@ OTHERS = {
     "get-256": "load --puts 0 --in-flight 256 --connections 4",
     "get-stale": "load --puts 0 --stale",
     "get-all": "load --puts 0 --connections 3",
+    "get-follower": "load --puts 0",
     "mixed": "load --puts 50",
     "put-1": "load --in-flight 1",
     "put-3": "load --in-flight 3 --connections 3",
     "put-16": "load --in-flight 16",
     "put-256": "load --in-flight 256 --connections 4",
     "put-all": "load --connections 3",
+    "put-follower": "load",
+    "put-500-connections": "load --in-flight 500 --connections 500",
     "stream-3": "load --in-flight 1000 --streams 3",
     "put-idle-watchers": "watch --connections 100 --watchers 10000 --idle",
     "watch-1": "watch --connections 100 --watchers 1 --keys 1 --in-flight 1",
     "watch-100": "watch --connections 100 --watchers 100 --keys 1 --in-flight 1",
     "watch-10000": "watch --connections 100 --watchers 10000 --keys 1 --in-flight 1",
+    "get-100k": f"load --puts 0 {LARGE_VALUES}",
+    "put-100k": f"load --in-flight 16 {LARGE_VALUES}",
 }
 MILLION = {
     "get-256-1M": "load --puts 0 --in-flight 256 --connections 4 --keys 1000000",
@@ -49,7 +54,7 @@ def compare(
     for load, systems in results.items():
         is_large = load in MILLION
         for cluster in clusters:
-            cluster.fill(1_000_000 if is_large else 10_000)
+            cluster.fill_for(load, 1_000_000 if is_large else 10_000)
         for cluster in turns(clusters, rounds):
             # With many keys, checkpoints matter: a turn includes one, and none of another turn.
             if is_large:
@@ -70,7 +75,7 @@ def main_tables(loads: Figures) -> Tables:
 
 def others(args: argparse.Namespace) -> Figures:
     with contextlib.ExitStack() as stack:
-        return compare(start_stores(stack, args), OTHERS, args, args.rounds)
+        return compare(start_stores(stack, args, with_releases=True), OTHERS, args, args.rounds)
 
 
 def watched(args: argparse.Namespace) -> Figures:

@@ -30,8 +30,7 @@ def start(stack: contextlib.ExitStack, args: argparse.Namespace) -> list[Store]:
 
 def turn(store: Store, load: str, cores: float, seconds: int) -> Figures:
     store.machines.limit(cores)
-    options = [*LOADS[load].split(), f"--duration={seconds}s"]
-    figures = store.machines.observe(store.bench(*options, on_all=load.endswith("-all")))
+    figures = store.machines.observe(store.begin(load, LOADS[load], seconds))
     say(f"{store.name}: {load}: {figures['per_second']:.0f} requests/s with {cores} cores")
     return figures
 
@@ -42,6 +41,8 @@ def measure(args: argparse.Namespace) -> Iterator[Figures]:
         stores = start(stack, args)
         setups = [(store, part) for store in stores for part in checks.PARTS_OF_LIMIT]
         for load in args.equal_loads:
+            for store in stores:
+                store.fill_for(load, 10_000)
             systems: Figures = {store.name: {} for store in stores}
             for store, part in turns(setups, args.rounds):
                 cores = args.equal_cpu / 100 * checks.PARTS_OF_LIMIT[part]
