@@ -22,6 +22,15 @@ pub(crate) struct Target {
     /// Use TLS, with nodes whose certificates are from these CAs
     #[arg(long, env = "BALSA_CA", value_name = "FILE")]
     ca: Option<PathBuf>,
+    /// Present this client certificate
+    #[arg(long, value_name = "FILE", requires_all = ["ca", "cert_key"])]
+    cert: Option<PathBuf>,
+    /// The private key of that certificate
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    cert_key: Option<PathBuf>,
+    /// Send this bearer token or JWT with each request
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
     /// Use etcd's API
     #[arg(long)]
     pub(crate) etcd: bool,
@@ -46,8 +55,9 @@ impl Target {
             |at: &Endpoint| if self.ca.is_some() { at.clone().with_tls() } else { at.clone() };
         let options =
             Options::new(self.endpoints.iter().map(secured).collect(), Duration::from_secs(10));
-        let tls = ClientTls { ca: self.ca.clone(), ..ClientTls::default() };
-        let client = Client::new(Options { tls, ..options });
+        let tls =
+            ClientTls { ca: self.ca.clone(), cert: self.cert.clone(), key: self.cert_key.clone() };
+        let client = Client::new(Options { tls, token: self.token_file.clone(), ..options });
         Ok(Connection::open_all(&client, connections.into()).await?)
     }
 
