@@ -42,6 +42,10 @@ const OF_A_BLANK_NODE: [&str; 15] = [
     meta::FILE,
 ];
 
+/// The size of the first file of the log, which is filled with zeros. One of the usual size would
+/// take as long as some hundred thousand rows. The node creates the next file in the background.
+const FIRST_SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
+
 /// A restore in progress. If it is dropped, its files are removed.
 #[derive(Debug)]
 pub struct Draft {
@@ -99,7 +103,11 @@ impl Draft {
         let (cluster_id, mut meta) = (ClusterId::random(), Meta::new(&self.draft, &member.name));
         let last = self.machine.last_applied();
         let index = last.expect("a snapshot has a last entry").index;
-        let mut log = LogStore::open(&self.draft.join("log"), log_store::Options::default())?;
+        let options = log_store::Options {
+            segment_bytes: FIRST_SEGMENT_BYTES,
+            ..log_store::Options::default()
+        };
+        let mut log = LogStore::open(&self.draft.join("log"), options)?;
         let log_begins_after = begin_cluster(
             &mut self.machine,
             &mut log,
