@@ -25,8 +25,8 @@ pub const MAY_BE_OLD: &str =
 /// The number is that of the format.
 const MAGIC: &[u8; 15] = b"balsa backup 1\n";
 const HEADER_BYTES_MAX: u32 = 64 * 1024;
-/// Read from the file at a time.
-const PIECE_BYTES: u64 = 1024 * 1024;
+/// Read from the file at a time. So little stays in the processor's cache until it is decoded.
+const PIECE_BYTES: u64 = 128 * 1024;
 
 #[derive(Clone, PartialEq, Message)]
 pub struct BackupHeader {

@@ -3,7 +3,6 @@
 //! Every checksum is right, rows come in order, and the trailer at the end agrees with them. The
 //! caller gets the rows; nothing here touches a disk.
 
-use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
 
 use super::{FORMAT, FRAME_BYTES_MAX, FRAME_HEAD, FRAME_TAIL, Header, SnapshotError, Trailer};
@@ -25,7 +24,7 @@ pub struct SnapshotDecoder {
     last_key: Option<Vec<u8>>,
     trailer: Option<Trailer>,
     /// The next frame, as far as it has arrived.
-    buffer: BytesMut,
+    buffer: Vec<u8>,
 }
 
 /// The contents of a whole stream.
@@ -45,17 +44,26 @@ impl Default for SnapshotDecoder {
             hasher: StateHasher::new(),
             last_key: None,
             trailer: None,
-            buffer: BytesMut::new(),
+            buffer: Vec::new(),
         }
     }
 }
 
 impl SnapshotDecoder {
     /// Decodes the next bytes of the stream, cut anywhere.
-    pub fn write(&mut self, bytes: &[u8], rows: TakeRows<'_>) -> Result<(), SnapshotError> {
-        self.buffer.extend_from_slice(bytes);
-        while let Some((kind, payload)) = self.next_frame()? {
-            self.take(kind, &payload, rows)?;
+    pub fn write(&mut self, mut bytes: &[u8], rows: TakeRows<'_>) -> Result<(), SnapshotError> {
+        while !bytes.is_empty() {
+            let (part, rest) = bytes.split_at(self.missing_bytes()?.min(bytes.len()));
+            self.buffer.extend_from_slice(part);
+            bytes = rest;
+
+            if self.missing_bytes()? == 0 {
+                let mut frame = std::mem::take(&mut self.buffer);
+                let (kind, payload) = verified(&frame)?;
+                self.take(kind, payload, rows)?;
+                frame.clear();
+                self.buffer = frame;
+            }
         }
         Ok(())
     }
@@ -78,28 +86,16 @@ impl SnapshotDecoder {
         Ok(Contents { progress: self.progress, state })
     }
 
-    /// Takes a whole frame off the buffer, if there is one, with its checksum checked.
-    fn next_frame(&mut self) -> Result<Option<(u8, Bytes)>, SnapshotError> {
+    /// What the next frame lacks. While its length is not known, what its head lacks.
+    fn missing_bytes(&self) -> Result<usize, SnapshotError> {
         let Some(len) = self.buffer.first_chunk().map(|len| u32::from_le_bytes(*len) as usize)
         else {
-            return Ok(None);
+            return Ok(FRAME_HEAD - self.buffer.len());
         };
         if len > FRAME_BYTES_MAX {
             return Err(SnapshotError::Damaged("a frame is too long"));
         }
-        if self.buffer.len() < FRAME_HEAD + len + FRAME_TAIL {
-            return Ok(None);
-        }
-        let mut frame = self.buffer.split_to(FRAME_HEAD + len + FRAME_TAIL).freeze();
-        let crc =
-            u32::from_le_bytes(*frame.last_chunk().expect("a frame is longer than its checksum"));
-        if crc32c::crc32c(&frame[FRAME_HEAD - 1..FRAME_HEAD + len]) != crc {
-            return Err(SnapshotError::Damaged("a checksum is wrong"));
-        }
-        let kind = frame[FRAME_HEAD - 1];
-        frame.advance(FRAME_HEAD);
-        frame.truncate(len);
-        Ok(Some((kind, frame)))
+        Ok(FRAME_HEAD + len + FRAME_TAIL - self.buffer.len())
     }
 
     fn take(&mut self, kind: u8, payload: &[u8], rows: TakeRows<'_>) -> Result<(), SnapshotError> {
@@ -149,6 +145,15 @@ impl SnapshotDecoder {
         self.hasher.encoded_rows(payload, rows.len());
         Ok(rows)
     }
+}
+
+/// The kind and the payload of a whole frame, if its checksum is right.
+fn verified(frame: &[u8]) -> Result<(u8, &[u8]), SnapshotError> {
+    let (content, crc) = frame.split_at(frame.len() - FRAME_TAIL);
+    if crc32c::crc32c(&content[FRAME_HEAD - 1..]).to_le_bytes()[..] != *crc {
+        return Err(SnapshotError::Damaged("a checksum is wrong"));
+    }
+    Ok((content[FRAME_HEAD - 1], &content[FRAME_HEAD..]))
 }
 
 fn take_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
