@@ -2,12 +2,13 @@
 //! with the state of a backup, or of a point in an archive.
 //!
 //! The node's own code reads the backup, as a snapshot from a leader: it verifies all checksums and
-//! compiles the modules before anything takes its place.
+//! checks that the modules load before anything takes its place.
 
 use balsa_archive::store::Place;
 use balsa_archive::{Archive, Point};
 use balsa_consensus::offline::restore::{Draft, Restored};
 use balsa_engine::clock::wall_clock_ms;
+use balsa_engine::wasm::Engine;
 use balsa_server::config::Config;
 use balsa_server::files::{CREATE_OR_OPT_OUT, raised_tls_modes};
 use balsa_tls::{FILES, Mode, PEERS_REQUIRED};
@@ -69,7 +70,9 @@ pub(super) async fn run(args: &Args, terminal: &mut Terminal) -> Result<Exit, Er
     let dir = terminal.directory.join(&config.node.data_dir);
     let (member, name) = (config.node.member.clone(), &config.node.name);
     let (from, progress, waits, is_closed, restored) = on_a_deep_stack(|| {
-        let mut draft = Draft::begin(&dir, engine()?)?;
+        // Only the log of an archive calls modules.
+        let engine = if is_archive { engine()? } else { Engine::checking()? };
+        let mut draft = Draft::begin(&dir, engine)?;
         let from = origin.install(draft.machine(), terminal)?;
         let is_closed = draft.machine().reader().policy().is_closed();
         if requires_peer_tls || is_closed {

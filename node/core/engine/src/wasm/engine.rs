@@ -73,6 +73,7 @@ pub(super) const FEATURES: WasmFeatures = WasmFeatures::LIME1
 pub struct Engine {
     pub(super) shared: Opaque<Shared>,
     pub(super) rehearsed: Option<Arc<Rehearsed>>,
+    pub(super) only_checks: bool,
 }
 
 pub(super) struct Shared {
@@ -113,7 +114,18 @@ impl Engine {
         Ok(Self::new(query_slots)?.caching(cache))
     }
 
-    /// The same for a test host, whose calls say where their fuel goes. They are slower.
+    /// An engine that rejects the same modules as any other, in a fraction of the time. Its modules
+    /// must not be called, because they may have no code.
+    pub fn checking() -> Result<Self, HostFault> {
+        Ok(Self { only_checks: true, ..Self::new(1)? })
+    }
+
+    /// Whether it is from [`Self::checking`].
+    pub fn only_checks(&self) -> bool {
+        self.only_checks
+    }
+
+    /// An engine for a test host, whose calls say where their fuel goes. They are slower.
     pub fn profiling(cache: Option<Cache>) -> Result<Self, HostFault> {
         let engine = Self::build(1, true, |config| {
             config.wasm_backtrace_max_frames(NonZeroUsize::new(profile::FRAMES_MAX));
@@ -185,7 +197,7 @@ impl Engine {
             profiles,
             compiled: Mutex::default(),
         };
-        Ok(Self { shared: Opaque::new(shared), rehearsed: None })
+        Ok(Self { shared: Opaque::new(shared), rehearsed: None, only_checks: false })
     }
 
     /// Whether modules can import `name`, such as `balsa_v1.get`.

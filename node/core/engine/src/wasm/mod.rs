@@ -51,6 +51,7 @@ pub mod embedded;
 mod engine;
 mod execute;
 mod fuel;
+mod hollow;
 mod host;
 mod image;
 mod lines;

@@ -17,6 +17,7 @@ use super::call::Export;
 use super::check::{self, Inspection, Rejection, refuse};
 use super::engine::Engine;
 use super::fuel;
+use super::hollow;
 use super::host::ABI;
 use super::host::headers;
 use super::image;
@@ -409,7 +410,11 @@ impl Compiled {
         }
         let tracer = Tracer::new(wasm, engine.lines(hash));
         let has_lines = tracer.lines.is_some();
-        let module = image::ensure(code(engine, wasm, &frames, &initial_memory, has_lines)?)?;
+        let module = image::ensure(if engine.only_checks && compile_cost.check(wasm).is_ok() {
+            hollow_code(engine, wasm, &frames)?
+        } else {
+            code(engine, wasm, &frames, &initial_memory, has_lines)?
+        })?;
         let instance = engine
             .shared
             .linker
@@ -576,6 +581,18 @@ fn code(
         Some(blank) => blank.fill(&cached(blank.wasm())?).map_err(|error| cannot_load(&error)),
         None => cached(&wasm),
     }
+}
+
+/// Instruments `wasm`, and compiles no more of it than its start needs.
+fn hollow_code(
+    engine: &Engine,
+    wasm: &[u8],
+    frames: &[Option<i32>],
+) -> Result<wasmtime::Module, Rejection> {
+    let wasmtime = &engine.shared.wasmtime;
+    let wasm = stack::instrument(wasm, frames).map_err(not_instrumented)?;
+    let wasm = fuel::instrument(&wasm).map_err(not_instrumented)?;
+    compile(wasmtime, hollow::of(wasmtime, &wasm).as_ref().unwrap_or(&wasm))
 }
 
 /// Compiles `wasm` and puts the code where it can run.

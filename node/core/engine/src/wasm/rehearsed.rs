@@ -80,7 +80,7 @@ impl Module {
     pub(crate) fn rehearsal_engine(&self, is_urgent: bool) -> Engine {
         let candidate = self.compiled.clone();
         let rehearsed = Rehearsed { is_urgent, is_capped: AtomicBool::new(false), candidate };
-        Engine { shared: self.engine.shared.clone(), rehearsed: Some(Arc::new(rehearsed)) }
+        Engine { rehearsed: Some(Arc::new(rehearsed)), ..self.engine.clone() }
     }
 
     /// The same code, as a part of the rehearsal that has this engine.

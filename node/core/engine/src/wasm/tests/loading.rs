@@ -61,6 +61,31 @@ fn two_modules_are_compared_by_what_their_clients_see() {
 }
 
 #[test]
+fn an_engine_that_only_checks_accepts_and_rejects_the_same_modules() {
+    let checking = Engine::checking().unwrap();
+    let verdict = |engine: &Engine, wasm: &[u8]| {
+        let loaded = Module::load(engine, wasm).map_err(|why| why.to_string());
+        loaded.map(|module| (module.hash(), module.takes_edits()))
+    };
+    for (items, is_accepted) in [
+        ("", true),
+        (r#"(func (export "balsa_edit") (param i32) (result i32) (i32.const 0))"#, true),
+        ("(func $up) (start $up)", true),
+        (r#"(func (export "_initialize"))"#, true),
+        ("(func $up unreachable) (start $up)", false),
+        (r#"(func (export "_initialize") unreachable)"#, false),
+        ("(func (result i32) (i64.const 0))", false),
+        (r#"(func (export "balsa_init"))"#, false),
+        (r#"(import "balsa_v1" "unknown" (func))"#, false),
+    ] {
+        let wasm = bare(&format!("{items} {MINIMAL}"));
+        let checked = verdict(&checking, &wasm);
+        assert_eq!(checked.is_ok(), is_accepted, "{items}");
+        assert_eq!(checked, verdict(engine(), &wasm), "{items}");
+    }
+}
+
+#[test]
 fn the_same_bytes_are_compiled_once() {
     let wasm = with_body("(i32.const 9)");
     let (first, second) = (load(&wasm), load(&wasm));
