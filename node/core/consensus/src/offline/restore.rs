@@ -46,6 +46,10 @@ const OF_A_BLANK_NODE: [&str; 15] = [
 /// take as long as some hundred thousand rows. The node creates the next file in the background.
 const FIRST_SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
 
+/// The cache if no command runs. It only has to hold the pages between two writes of a load, and
+/// fresh memory is slow.
+const LOAD_CACHE_BYTES: usize = 20 * 1024 * 1024;
+
 /// A restore in progress. If it is dropped, its files are removed.
 #[derive(Debug)]
 pub struct Draft {
@@ -81,10 +85,8 @@ impl Draft {
         let draft = dir.join(RESTORING);
         fs::create_dir(&draft).map_err(io_error("create", &draft))?;
         sync_dir(dir)?;
-        let machine = StateMachine::open(
-            engine,
-            Options { cache_bytes: CACHE_BYTES, ..Options::new(&draft) },
-        )?;
+        let cache_bytes = if engine.only_checks() { LOAD_CACHE_BYTES } else { CACHE_BYTES };
+        let machine = StateMachine::open(engine, Options { cache_bytes, ..Options::new(&draft) })?;
         Ok(Self { dir: dir.into(), draft, machine, _lock: lock })
     }
 
