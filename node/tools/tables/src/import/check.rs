@@ -8,11 +8,14 @@ use super::encoder::{Encoder, is_value};
 use super::reader::Reader;
 use super::shape::Shape;
 use super::spool::Spool;
-use super::{Error, Flaw, Imported, Observer, Style, counters, survey};
+use super::survey::{self, Survey};
+use super::{Error, Flaw, Imported, Observer, Style, counters};
 use crate::{Filter, Layout, Row, Source, Table, Type};
 
 /// Between two reports of progress.
 const ROWS_PER_STEP: usize = 1024;
+/// The first rows, from which the style of a file is guessed.
+pub(super) const SAMPLE_ROWS: u64 = 1024;
 /// Bad rows that one run names.
 const FLAWS_MAX: usize = 20;
 
@@ -61,7 +64,8 @@ struct Encoded {
 }
 
 impl<'a> Check<'a> {
-    /// Decides how the file is written, and then reads its rows in that way.
+    /// Decides how the file is written, and reads its rows in that way. That takes one pass if the
+    /// first rows suggest what all rows confirm.
     pub(super) fn run(
         mut self,
         mut input: impl Read + Seek,
@@ -70,12 +74,35 @@ impl<'a> Check<'a> {
         let shape =
             Shape::of(&mut input, self.table, &self.style).map_err(|flaw| self.bad(flaw))?;
 
-        input.rewind()?;
-        let style = survey::style(&mut input, &shape, self.table, &self.style);
-        self.style = style.map_err(|flaw| self.bad(flaw))?;
+        let flags = self.style.clone();
+        let mut survey = self.survey(&mut input, &shape, &flags, SAMPLE_ROWS)?;
+        if !survey.is_complete {
+            if let Some(guess) = survey.guess() {
+                self.style = guess;
+                let checked = self.read(&mut input, &shape, &mut survey, observer);
+                if checked.is_ok() && survey.guess().as_ref() == Some(&self.style) {
+                    return checked;
+                }
+            }
+            survey = self.survey(&mut input, &shape, &flags, u64::MAX)?;
+        }
 
+        self.style = survey.style().map_err(|flaw| self.bad(flaw))?;
+        self.read(input, &shape, &mut survey, observer)
+    }
+
+    fn survey<'s>(
+        &self,
+        mut input: impl Read + Seek,
+        shape: &Shape,
+        flags: &'s Style,
+        rows_max: u64,
+    ) -> Result<Survey<'s>, Error>
+    where
+        'a: 's,
+    {
         input.rewind()?;
-        self.read(input, &shape, observer)
+        Survey::of(input, shape, self.table, flags, rows_max).map_err(|flaw| self.bad(flaw))
     }
 
     fn bad(&self, flaw: Flaw) -> Error {
@@ -84,8 +111,9 @@ impl<'a> Check<'a> {
 
     fn read(
         &self,
-        input: impl Read,
+        mut input: impl Read + Seek,
         shape: &Shape,
+        survey: &mut Survey<'_>,
         observer: &mut dyn Observer,
     ) -> Result<Checked<'a>, Error> {
         let bad = |flaw| self.bad(flaw);
@@ -101,6 +129,7 @@ impl<'a> Check<'a> {
             reading: survey::description(shape, &self.style),
             is_empty: false,
         };
+        input.rewind()?;
         let mut reader = Reader::new(input, shape, self.table, &self.style).map_err(bad)?;
         let mut cells = Cells::default();
         let mut encoded = Encoded::default();
@@ -108,7 +137,11 @@ impl<'a> Check<'a> {
         let mut flaws = Vec::new();
         let mut doubts = Doubts::new(self.table, &self.style);
         while flaws.len() < FLAWS_MAX {
-            let line = match (reader.read(&mut cells).map_err(bad)?, blank) {
+            let line = reader.read(&mut cells).map_err(bad)?;
+            if let Some(line) = line {
+                survey.add(line, &cells, &reader);
+            }
+            let line = match (line, blank) {
                 (Some(line), _) if reader.is_blank() => {
                     blank = Some(line);
                     continue;

@@ -150,6 +150,11 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// What the file calls the table's column at this position.
+    pub(super) fn name_of(&self, at: usize) -> &str {
+        self.names[at].as_deref().unwrap_or(&self.table.columns[at].name)
+    }
+
     /// Names the column of a flaw as the file does.
     pub(super) fn in_its_words(&self, mut flaw: Flaw) -> Flaw {
         let at = self.table.columns.iter().position(|it| Some(&it.name) == flaw.column.as_ref());

@@ -10,7 +10,7 @@ use crate::{Column, Source, Type};
 /// MySQL's date that is none. A time may follow.
 pub(super) const ZERO_DATE: &str = "0000-00-00";
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Style {
     /// A column of the table, and the one of the file that fills it.
     pub columns: Vec<(String, String)>,

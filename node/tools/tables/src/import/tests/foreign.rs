@@ -8,6 +8,7 @@ use prost_reflect::DescriptorPool;
 use super::{Check, Silent, Style, read};
 use crate::format::{Format, Lines};
 use crate::import::Doubt;
+use crate::import::check::SAMPLE_ROWS;
 use crate::{Row, Table, Tables};
 
 static ORDERS: LazyLock<Table> = LazyLock::new(|| {
@@ -236,6 +237,22 @@ fn a_cell_of_another_style_decides_nothing_for_an_unclear_one() {
     refuses("", "key,fee,weight\n1,\"1.234,50 EUR\",2.500", "--decimal-comma");
     refuses("", "key,due\n1,01.02.2026\n2,03/04/2026", "--date-order");
     refuses("", "key,due\n1,01.02.2026\n2,03/14/2026", "differ in the order of day and month");
+}
+
+#[test]
+fn a_late_row_decides_how_the_first_rows_are_read() {
+    let file = |column: &str, first: &str, last: &str| {
+        let rows: String = (0..2 * SAMPLE_ROWS).map(|key| format!("{key};{first}\n")).collect();
+        format!("key;{column}\n{rows}9999;{last}\n")
+    };
+    let first_row = |file: &str| shown(&import("", file).unwrap()[..1]);
+    assert_eq!(first_row(&file("weight", "2.5", "0.5")), "0|2.5");
+    assert_eq!(first_row(&file("weight", "2.125", "0.5")), "0|2.125");
+    assert_eq!(first_row(&file("weight", "2.125", "0,5")), "0|2125.0");
+    assert_eq!(first_row(&file("due", "03/04/2026", "03/14/2026")), "0|2026-03-04");
+
+    refuses("", &file("weight", "2", "2.125"), "--decimal-comma");
+    refuses("", &file("weight", "2.5", "0,5"), "differ in their decimal mark");
 }
 
 #[test]
