@@ -31,11 +31,41 @@ impl Cells {
     }
 
     pub(super) fn push(&mut self, cell: Option<&str>, is_quoted: bool) -> Result<(), Flaw> {
+        self.check_room()?;
+        self.put(self.count(), cell, is_quoted);
+        Ok(())
+    }
+
+    /// Replaces all cells by the parts of `text`. An empty part is unset.
+    pub(super) fn split(&mut self, text: &str, delimiter: u8) -> Result<(), Flaw> {
+        self.clear();
+        self.text.push_str(text);
+
+        let mut start = 0;
+        for end in memchr::memchr_iter(delimiter, text.as_bytes()).chain([text.len()]) {
+            self.check_room()?;
+            let span = Span::Text { range: start..end, is_quoted: false };
+            self.spans.push(if start == end { Span::Unset } else { span });
+            start = end + 1;
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn check_room(&self) -> Result<(), Flaw> {
         if self.count() == CELLS_MAX {
             return Err(Flaw::new(format!("the line has more than {CELLS_MAX} cells")));
         }
-        self.put(self.count(), cell, is_quoted);
         Ok(())
+    }
+
+    /// Replaces all cells by those of `other`, in another order. `sources` has the position in
+    /// `other` of each cell that is not absent.
+    pub(super) fn arrange(&mut self, other: &Self, sources: &[Option<usize>]) {
+        self.text.clone_from(&other.text);
+        let span = |at: &Option<usize>| at.map_or(Span::Absent, |at| other.spans[at].clone());
+        self.spans.clear();
+        self.spans.extend(sources.iter().map(span));
     }
 
     pub(super) fn set(&mut self, at: usize, cell: Option<&str>) {

@@ -74,6 +74,10 @@ impl Csv {
         lines: &mut Lines<'_>,
         record: &mut Cells,
     ) -> Result<(), Flaw> {
+        if !self.is_padded && !self.has_escapes && memchr::memchr(b'"', line.as_bytes()).is_none() {
+            return record.split(line.trim_end_matches(LINE_ENDS), self.delimiter);
+        }
+
         record.clear();
         let mut start = 0;
         loop {

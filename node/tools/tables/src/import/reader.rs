@@ -29,6 +29,8 @@ pub(super) struct Reader<'a> {
     header: Vec<Option<Vec<usize>>>,
     /// The names of those columns.
     header_cells: Cells,
+    /// For the table's columns, up to the last that is filled, the column of CSV that fills it.
+    sources: Vec<Option<usize>>,
     /// For the names in JSON so far, the table's columns that each fills.
     members: BTreeMap<String, Vec<usize>>,
     /// For each of the table's columns, its name in the file.
@@ -55,6 +57,7 @@ impl<'a> Reader<'a> {
             record: Cells::default(),
             header: Vec::new(),
             header_cells: Cells::default(),
+            sources: Vec::new(),
             members: BTreeMap::new(),
             names: vec![None; table.columns.len()],
             is_export: false,
@@ -193,6 +196,8 @@ impl<'a> Reader<'a> {
                 if self.names[at].replace(name.into()).is_some() {
                     return Err(Flaw::new("it comes twice").in_column(name));
                 }
+                self.sources.resize(self.sources.len().max(at + 1), None);
+                self.sources[at] = Some(self.header.len());
             }
             self.header.push(filled);
         }
@@ -235,7 +240,17 @@ impl<'a> Reader<'a> {
             csv.check_stray_quotes(&self.record)?;
         }
 
+        self.take_cells(cells)
+    }
+
+    /// Puts the cells of the record in the order of the table.
+    fn take_cells(&self, cells: &mut Cells) -> Result<(), Flaw> {
         let has_marks = self.style.is_for_spreadsheets == Some(true);
+        if !has_marks && self.style.nulls.is_empty() && self.header.iter().all(Option::is_some) {
+            cells.arrange(&self.record, &self.sources);
+            return Ok(());
+        }
+
         for (at, filled) in self.header.iter().enumerate() {
             let written = self.record.get(at);
             let unmarked = written.filter(|_| has_marks).and_then(|cell| cell.strip_prefix('\''));
