@@ -66,6 +66,10 @@ impl<'a> Doubts<'a> {
             let Some(cell) = cells.get(at).filter(|_| column.source != Source::Info) else {
                 continue;
             };
+            let is_exact = matches!(column.kind, Type::Integer { .. } | Type::Text | Type::Time);
+            if is_exact && column.plain.is_none() && cell.len() <= CELL_BYTES_MAX {
+                continue;
+            }
             // An export has a number only for a value without a name.
             if column.kind == Type::Enum && from.is_export() && !is_named_number(column, cell) {
                 continue;
@@ -87,8 +91,13 @@ impl<'a> Doubts<'a> {
             let Some(cell) = cells.get(at).filter(|_| column.source != Source::Info) else {
                 continue;
             };
+            if matches!(column.kind, Type::Integer { .. }) && numbers::is_digits(cell) {
+                continue;
+            }
+
             let is_quoted = cells.is_quoted(at);
-            if column.kind == Type::Text && !cell.is_empty() && (is_quoted || !is_like_null(cell)) {
+            let may_be_float = column.kind == Type::Text && !seen.floats.is_broken;
+            if may_be_float && !cell.is_empty() && (is_quoted || !is_like_null(cell)) {
                 let whole = cell.strip_suffix(".0").filter(|_| !is_quoted);
                 seen.floats.add(whole.is_some_and(|it| it.parse::<i64>().is_ok()), line, cell);
             }
@@ -257,9 +266,14 @@ pub(super) fn of_currency(
     cells: &Cells,
     style: &Style,
 ) -> Result<(), Flaw> {
+    let column = &table.columns[at];
+    if column.source != Source::Currency && !is_money(column) {
+        return Ok(());
+    }
+
     let filled = |at: usize| cells.get(at).filter(|cell| !cell.trim().is_empty());
     let Some(cell) = filled(at) else { return Ok(()) };
-    if table.columns[at].source == Source::Currency {
+    if column.source == Source::Currency {
         let mut amounts = (0..table.columns.len()).filter(|amount| table.has_currency(*amount));
         if amounts.any(|amount| filled(amount).is_some() && filled(amount + 1) == Some(cell)) {
             return Ok(());
@@ -268,8 +282,7 @@ pub(super) fn of_currency(
         return style.confirm(Doubt::Currencies, reading);
     }
 
-    let sign = is_money(&table.columns[at]).then(|| numbers::currency_sign(cell));
-    let Some(sign) = sign.flatten() else { return Ok(()) };
+    let Some(sign) = numbers::currency_sign(cell) else { return Ok(()) };
     let beside = || filled(at + 1).filter(|_| table.has_currency(at)).map(String::from);
     let Some(code) = plain::own_currency(cell).or_else(beside) else { return Ok(()) };
     if numbers::is_sign_of(sign, &code) {

@@ -228,7 +228,8 @@ pub(super) fn is_value(column: &Column) -> bool {
 
 /// Some programs quote all cells. Only text and bytes can be empty.
 fn given<'c>(column: &Column, cell: Option<&'c str>) -> Option<&'c str> {
-    cell.filter(|cell| matches!(column.kind, Type::Text | Type::Bytes) || !cell.trim().is_empty())
+    let is_blank = |cell: &str| cell.chars().all(char::is_whitespace);
+    cell.filter(|cell| matches!(column.kind, Type::Text | Type::Bytes) || !is_blank(cell))
 }
 
 fn check_length(what: &str, bytes: &[u8], max: usize) -> Result<(), Flaw> {

@@ -29,6 +29,11 @@ pub(super) fn is_number(column: &Column) -> bool {
         || matches!(column.plain, Some((Plain::Decimal | Plain::Money, _)))
 }
 
+/// Whether the cell has only digits. That has one reading, so most cells need no further look.
+pub(super) fn is_digits(cell: &str) -> bool {
+    cell.bytes().all(|byte| byte.is_ascii_digit())
+}
+
 /// Protobuf's JSON has none: it names the currency in a field.
 pub(super) fn currency_sign(cell: &str) -> Option<char> {
     let may_have_one =

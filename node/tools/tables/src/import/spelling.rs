@@ -47,6 +47,9 @@ pub(super) fn digits(cell: &str) -> &str {
 
 /// Also without separators of thousands. A currency's sign stays, since the column may count cents.
 pub(super) fn plain_digits<'a>(cell: &'a str, style: &Style) -> Result<Cow<'a, str>, Flaw> {
+    if numbers::is_digits(cell) {
+        return Ok(cell.into());
+    }
     let plain = digits(cell);
     if plain.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-') || cell.contains(['e', 'E'])
     {

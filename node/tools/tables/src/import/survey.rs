@@ -142,6 +142,9 @@ impl<'a> Survey<'a> {
     }
 
     fn add_number(&mut self, line: u64, column: &str, cell: &str) {
+        if numbers::is_digits(cell) {
+            return;
+        }
         self.commas.add(numbers::fit_of_comma(cell), line, column, cell);
         self.is_localized |= numbers::currency_sign(cell).is_some_and(|sign| sign != '$');
         self.is_localized |= !self.is_export && plain::has_code(cell);

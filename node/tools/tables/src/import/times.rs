@@ -43,6 +43,10 @@ const SHORT_YEARS_START: i16 = 1930;
 
 /// `2026-12-27T08:30:00Z` or `2026-12-27 09:30:00.5+01`. If `is_utc`, also without zone or clock.
 pub(super) fn time(cell: &str, style: &Style) -> Result<Timestamp, Flaw> {
+    if let Some(seconds) = whole_seconds_in_utc(cell) {
+        return Ok(Timestamp { seconds, nanos: 0 });
+    }
+
     let wrong = || is_not(cell, "a time such as 2026-12-27 08:30:00+01, in the years 1 to 9999");
     let (date, rest) = date(cell.trim(), style)?.ok_or_else(wrong)?;
     let (clock, zone) = clock(rest).ok_or_else(wrong)?;
@@ -56,6 +60,21 @@ pub(super) fn time(cell: &str, style: &Style) -> Result<Timestamp, Flaw> {
     let seconds = nanos.div_euclid(NANOS_PER_SECOND) as i64 - i64::from(offset);
     let nanos = nanos.rem_euclid(NANOS_PER_SECOND) as i32;
     TIMES.contains(&seconds).then_some(Timestamp { seconds, nanos }).ok_or_else(wrong)
+}
+
+/// Since 1970, if the cell is exactly like `2026-12-27T08:30:00Z`. Trying formats takes far longer.
+fn whole_seconds_in_utc(cell: &str) -> Option<i64> {
+    const PATTERN: &[u8] = b"0000-00-00T00:00:00Z";
+    let shape = cell.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte });
+    if !shape.eq(PATTERN.iter().copied()) {
+        return None;
+    }
+
+    let part = |at: usize| cell[at..at + 2].parse().ok();
+    let date = Date::new(cell[..4].parse().ok()?, part(5)?, part(8)?).ok()?;
+    let clock = Time::new(part(11)?, part(14)?, part(17)?, 0).ok()?;
+    let seconds = date.to_datetime(clock).duration_since(EPOCH).as_secs();
+    TIMES.contains(&seconds).then_some(seconds)
 }
 
 /// `-1.500s`, `P1DT2H` or `2 days 03:00:00`. A day has 24 hours.

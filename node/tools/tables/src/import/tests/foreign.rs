@@ -269,6 +269,16 @@ fn the_operator_is_told_how_a_file_is_read() {
 }
 
 #[test]
+fn the_commonest_spelling_of_a_time_is_read_like_the_others() {
+    for time in ["0001-01-01T00:00:00Z", "1969-12-31T23:59:59Z", "2028-02-29T08:30:07Z"] {
+        reads("", &one("made", time), &format!("1|{time}"));
+    }
+    for time in ["0000-12-31T00:00:00Z", "2027-02-29T08:30:00Z", "2026-12-31T23:59:60Z"] {
+        refuses("", &one("made", time), "is not a time");
+    }
+}
+
+#[test]
 fn a_month_can_have_its_name() {
     for day in [
         "3 Dec 2026",
