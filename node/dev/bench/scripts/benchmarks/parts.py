@@ -24,8 +24,8 @@ from . import (
 )
 from .equal import orders, stores
 from .report import Figures, Tables, listing, table
+from .tpcc import loading, starts
 from .tpcc import runs as tpcc
-from .tpcc import starts
 
 ROUNDS = "{rounds} rounds"
 SHORT = "{rounds} rounds of {seconds} s"
@@ -52,6 +52,7 @@ PARTS = {
     "shop": Part(["shop"], shop.measure, shop.tables, SHORT + ", {customers} customers"),
     "tpcc": Part(["tpcc"], tpcc.measure, tpcc.tables, "One run of {tpcc_seconds} s for each row"),
     "tpcc-start": Part(["tpcc-start"], starts.measure, starts.tables, "One run for each row"),
+    "tpcc-import": Part([loading.LOAD], loading.measure, loading.tables),
     "equal-rates": Part(["equal-rates"], stores.measure, stores.tables, SHORT + EQUAL),
     "equal-tpcc": Part(
         ["equal-tpcc"], orders.measure, orders.tables, "One run of {tpcc_seconds} s a row" + EQUAL

@@ -90,7 +90,7 @@ class Postgres:
         flags = [f"--{name}={value}" for name, value in settings.items()]
         self.servers.append(self.spawn("postgres", node, *flags))
 
-    def start(self, schema: str = "ledger.sql") -> None:
+    def start_all(self) -> None:
         if USER:
             shutil.chown(self.directory, USER)
         self.start_node(0, "initdb", "--username=bench", "--auth=trust", "--locale=C")
@@ -98,6 +98,9 @@ class Postgres:
         for node in self.nodes[1:]:
             self.start_node(node, "pg_basebackup", "-Rd", self.connection(), "--checkpoint=fast")
         self.wait_for_standbys()
+
+    def start(self, schema: str = "ledger.sql") -> None:
+        self.start_all()
         self.psql(f"--set=accounts={self.accounts}", f"--file={Path(__file__).with_name(schema)}")
 
     def stop(self) -> None:

@@ -71,6 +71,10 @@ class Nodes(Balsa):
         self.wait_until_deployed()
         self.wait("the file of endpoints exists", Path(self.directory, "endpoints").exists)
 
+    def import_rows(self, files: Path) -> None:
+        tables = map(str, sorted(files.glob("*.csv")))
+        self.operate("import", "tpcc", *tables, "--counter=history=last_history_id", "--no-counter")
+
     def wait_until_deployed(self) -> None:
         self.wait("the module is deployed", lambda: all(map(self.has_deployed, NODES)))
 
@@ -94,9 +98,7 @@ def deploy(directory: Path, wasm: Path, files: Path | None = None) -> None:
         nodes.serve(stack)
         if files:
             say(f"Balsa: importing {files}")
-            tables = map(str, sorted(files.glob("*.csv")))
-            counters = ["--counter=history=last_history_id", "--no-counter"]
-            nodes.operate("import", "tpcc", *tables, *counters)
+            nodes.import_rows(files)
         # A node that stops during a checkpoint could be killed, and its copy would then not start.
         nodes.settle(1)
     # A node creates this empty file again, which is faster than a copy.

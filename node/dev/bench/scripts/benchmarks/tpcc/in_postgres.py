@@ -36,6 +36,8 @@ WHILE_LOADING = {
     "maintenance_work_mem": "256MB",
     "fsync": "off",
 }
+# For a load that is measured: indexes are sorted in memory, and nothing else runs.
+FOR_COPY = {"maintenance_work_mem": "256MB", "wal_buffers": "64MB", "autovacuum": "off"}
 PREWARM = """select sum(pg_prewarm(oid)) from pg_class
     where relnamespace = 'public'::regnamespace and relkind in ('r', 'i')"""
 
@@ -46,6 +48,11 @@ def set_up(stack: contextlib.ExitStack, postgres: Postgres, settings: dict[str, 
         shutil.chown(postgres.directory, USER)
     postgres.settings |= settings
     stack.callback(postgres.stop)
+
+
+def copy_rows(postgres: Postgres, files: Path) -> None:
+    """Creates the tables, fills them from these files, and then builds their indexes."""
+    postgres.psql(f"--command=\\cd '{files}'", f"--file={SQL}/tables.sql")
 
 
 def prepare(keep: Path, size: Size) -> Path:
@@ -59,7 +66,8 @@ def prepare(keep: Path, size: Size) -> Path:
             set_up(stack, postgres, WHILE_LOADING)
             postgres.start_node(0, "initdb", "--username=bench", "--auth=trust", "--locale=C")
             postgres.wait_for_primary()
-            postgres.psql(f"--command=\\cd '{files}'", f"--file={SQL}/tables.sql")
+            copy_rows(postgres, files)
+            postgres.psql("--command=vacuum analyze")
             # After a clean shutdown, a copy of the directory can be a primary or a standby.
             server = postgres.servers.pop()
             server.send_signal(signal.SIGINT)

@@ -100,6 +100,15 @@ def start(stack: contextlib.ExitStack, name: str, keep: Path, size: Size, second
     return in_balsa.InBalsa(stack, keep, size, name)
 
 
+def directory_to_keep(stack: contextlib.ExitStack, args: argparse.Namespace) -> Path:
+    """That of `--tpcc-keep`, or else one that is deleted when the stack closes."""
+    keep = Path(args.tpcc_keep or scratch(stack)).absolute()
+    keep.mkdir(parents=True, exist_ok=True)
+    # PostgreSQL may run as another user, who must be able to enter the directory.
+    keep.chmod(keep.stat().st_mode | 0o011)
+    return keep
+
+
 def measure(args: argparse.Namespace) -> Iterator[Figures]:
     return all_runs(args, start, one_run)
 
@@ -115,10 +124,7 @@ def all_runs(
         names.remove(PEER)
     figures: Figures = {}
     with contextlib.ExitStack() as outer:
-        keep = Path(args.tpcc_keep or scratch(outer)).absolute()
-        keep.mkdir(parents=True, exist_ok=True)
-        # PostgreSQL may run as another user, who must be able to enter the directory.
-        keep.chmod(keep.stat().st_mode | 0o011)
+        keep = directory_to_keep(outer, args)
         for warehouses in args.tpcc_warehouses:
             size = Size(warehouses, args.tpcc_shrink)
             # Loading comes first, so that the runs that are compared follow each other closely.

@@ -77,5 +77,3 @@ create index orders_by_customer on orders (warehouse_id, district_id, customer_i
 
 create extension pg_prewarm;
 commit;
-
-vacuum analyze;
