@@ -51,7 +51,33 @@ use crate::value::Value;
 /// The values are those of the whole message, and a row that does not decode is an error here too.
 /// It saves fuel once a call has read about ten rows with it.
 ///
-/// The message must be generated, or derive `prost::Message`. A `map` or a `oneof` cannot be named.
+/// The message must be generated, or derive `prost::Message`. A `map` or a `oneof` cannot be named:
+///
+/// ```compile_fail,E0277
+/// use balsa_sdk::prost::{self, Message, Oneof};
+///
+/// #[derive(Clone, PartialEq, Message)]
+/// struct Order {
+///     #[prost(oneof = "Payment", tags = "1, 2")]
+///     payment: Option<Payment>,
+/// }
+///
+/// #[derive(Clone, PartialEq, Oneof)]
+/// enum Payment {
+///     #[prost(string, tag = "1")]
+///     Card(String),
+///     #[prost(uint64, tag = "2")]
+///     Cash(u64),
+/// }
+///
+/// impl Default for Payment {
+///     fn default() -> Self {
+///         Self::Cash(0)
+///     }
+/// }
+///
+/// balsa_sdk::fields!(Order { payment });
+/// ```
 #[macro_export]
 macro_rules! fields {
     ($message:path { $($field:ident),+ $(,)? }) => {{
@@ -129,7 +155,9 @@ impl Sample for Bytes {
     }
 }
 
-impl<T: Default> Sample for Option<T> {
+/// The enum of a `oneof` is no `Message`. Its sample would show only one of its numbers, so the
+/// other variants would be read as `None`.
+impl<T: Message + Default> Sample for Option<T> {
     fn sample(is_filled: bool) -> Self {
         is_filled.then(T::default)
     }

@@ -99,6 +99,7 @@ impl Engine {
     }
 
     /// Goes back to the previous version of a module. Fails if a cluster would refuse that.
+    /// Unlike in a cluster, a second rollback goes forward again.
     #[track_caller]
     pub fn rollback(&mut self, name: &str) -> Result<(), Status> {
         status(self.step(&format!(r#""rollback":{}"#, quoted(name))))

@@ -130,7 +130,10 @@ export class TestHost {
     await this.#change({ activate: module, ...options });
   }
 
-  /** Goes back to the previous version of the module with this name. */
+  /**
+   * Goes back to the previous version of the module with this name. Unlike in a cluster, a second
+   * rollback goes forward again.
+   */
   async rollback(name: string, options?: ChangeOptions): Promise<void> {
     await this.#change({ rollback: name, ...options });
   }
