@@ -63,6 +63,21 @@ struct Encoded {
     row: Row,
 }
 
+/// Shows each row of a file once, even if the file is read twice.
+struct Progress<'a> {
+    observer: &'a mut dyn Observer,
+    rows_shown: u64,
+}
+
+impl Progress<'_> {
+    fn reach(&mut self, rows_read: u64) {
+        if rows_read == self.rows_shown + ROWS_PER_STEP as u64 {
+            self.rows_shown = rows_read;
+            self.observer.advance(ROWS_PER_STEP);
+        }
+    }
+}
+
 impl<'a> Check<'a> {
     /// Decides how the file is written, and reads its rows in that way. That takes one pass if the
     /// first rows suggest what all rows confirm.
@@ -74,12 +89,13 @@ impl<'a> Check<'a> {
         let shape =
             Shape::of(&mut input, self.table, &self.style).map_err(|flaw| self.bad(flaw))?;
 
+        let mut progress = Progress { observer, rows_shown: 0 };
         let flags = self.style.clone();
         let mut survey = self.survey(&mut input, &shape, &flags, SAMPLE_ROWS)?;
         if !survey.is_complete {
             if let Some(guess) = survey.guess() {
                 self.style = guess;
-                let checked = self.read(&mut input, &shape, &mut survey, observer);
+                let checked = self.read(&mut input, &shape, &mut survey, &mut progress);
                 if checked.is_ok() && survey.guess().as_ref() == Some(&self.style) {
                     return checked;
                 }
@@ -88,7 +104,7 @@ impl<'a> Check<'a> {
         }
 
         self.style = survey.style().map_err(|flaw| self.bad(flaw))?;
-        self.read(input, &shape, &mut survey, observer)
+        self.read(input, &shape, &mut survey, &mut progress)
     }
 
     fn survey<'s>(
@@ -114,7 +130,7 @@ impl<'a> Check<'a> {
         mut input: impl Read + Seek,
         shape: &Shape,
         survey: &mut Survey<'_>,
-        observer: &mut dyn Observer,
+        progress: &mut Progress<'_>,
     ) -> Result<Checked<'a>, Error> {
         let bad = |flaw| self.bad(flaw);
         let mut checked = Checked {
@@ -176,9 +192,7 @@ impl<'a> Check<'a> {
                 self.note_gaps(&cells, &mut checked);
                 self.count(&cells, &mut checked);
             }
-            if checked.rows_read.is_multiple_of(ROWS_PER_STEP as u64) {
-                observer.advance(ROWS_PER_STEP);
-            }
+            progress.reach(checked.rows_read);
         }
 
         if flaws.is_empty() && checked.rows_read > 0 {
