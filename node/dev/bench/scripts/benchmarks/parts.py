@@ -94,5 +94,6 @@ PAGE = [
     *("shop", "tpcc", "board", middle.LOAD, "threads", "grown", "fairness", archive.RATE),
     *("get-1", "put-1", "stream-3", "put-watched", "live", "busy-pages", "failover"),
     *("etcd-txn", "etcd-range", "memory", "wasm", "calls", "effects"),
-    *("equal-rates", "equal-tpcc"),
+    *("get-follower", "put-follower", "put-500-connections", "get-100k", "put-100k"),
+    *("equal-rates", "equal-tpcc", "tpcc-start", loading.LOAD, *restore.LOADS),
 ]
