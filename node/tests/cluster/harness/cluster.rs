@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use balsa_client::{Client, Endpoint, Options, hash_states};
 use balsa_protocol::admin::StatusResponse;
@@ -14,7 +15,7 @@ use super::access::Access;
 use super::network::{Network, source};
 use super::node::{Node, agreed_leader, one_says};
 use super::ports::free_ports;
-use super::programs::{Ran, balsa};
+use super::programs::{RUN_TIMEOUT, Ran, balsa_within};
 use super::shim::Shim;
 use super::turns::{NodesPermit, turn, turn_alone};
 use super::{TIMEOUT, until};
@@ -414,9 +415,15 @@ impl Cluster {
 
     /// Runs `balsa` with these arguments against all nodes.
     pub(crate) async fn balsa(&self, arguments: &[&str]) -> Ran {
+        self.balsa_within(RUN_TIMEOUT, arguments).await
+    }
+
+    /// The same for a command with a long `--timeout` of its own.
+    pub(crate) async fn balsa_within(&self, limit: Duration, arguments: &[&str]) -> Ran {
         let (endpoints, access) = (self.endpoints(), self.nodes[0].access.arguments());
         let access: Vec<_> = access.iter().map(String::as_str).collect();
-        balsa(self.dir(), &[&["--endpoints", &endpoints], &access[..], arguments].concat()).await
+        let arguments = [&["--endpoints", &endpoints], &access[..], arguments].concat();
+        balsa_within(limit, self.dir(), &arguments).await
     }
 }
 

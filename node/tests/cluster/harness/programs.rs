@@ -2,10 +2,14 @@
 
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use tokio::process::Command;
 
 use super::TIMEOUT;
+
+/// How long a program may run, unless its test says otherwise.
+pub(super) const RUN_TIMEOUT: Duration = TIMEOUT.saturating_mul(2);
 
 /// A program that ended.
 #[derive(Debug)]
@@ -33,15 +37,23 @@ impl Ran {
 
 /// Runs `balsa` in `dir`.
 pub(crate) async fn balsa(dir: &Path, arguments: &[&str]) -> Ran {
+    balsa_within(RUN_TIMEOUT, dir, arguments).await
+}
+
+pub(super) async fn balsa_within(limit: Duration, dir: &Path, arguments: &[&str]) -> Ran {
     let mut command = program();
     command.args(arguments).current_dir(dir).stdin(Stdio::null());
-    run(command).await
+    run_within(limit, command).await
 }
 
 /// Runs a program to its end.
-pub(crate) async fn run(mut command: Command) -> Ran {
+pub(crate) async fn run(command: Command) -> Ran {
+    run_within(RUN_TIMEOUT, command).await
+}
+
+async fn run_within(limit: Duration, mut command: Command) -> Ran {
     command.kill_on_drop(true);
-    let output = tokio::time::timeout(2 * TIMEOUT, command.output()).await.expect("it ends");
+    let output = tokio::time::timeout(limit, command.output()).await.expect("it ends");
     let output = output.unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
     Ran {

@@ -1,6 +1,7 @@
 //! A check against the cluster, a dry run and a push run the same rehearsal.
 
 use std::fs;
+use std::time::Duration;
 
 use balsa_engine::testing::Tape;
 
@@ -93,10 +94,8 @@ async fn a_long_pause_is_an_objection() {
     assert!(printed.contains("wait for about") && !printed.contains("would stop"), "{printed}");
 
     // A deploy script waits for the end of the pause with a query.
-    cluster
-        .balsa(&["call", "tape.v1.Tape/Get", r#"{"text": "b"}"#, "--timeout", "10m"])
-        .await
-        .ends(0);
+    let query = ["call", "tape.v1.Tape/Get", r#"{"text": "b"}"#, "--timeout", "10m"];
+    cluster.balsa_within(Duration::from_mins(10), &query).await.ends(0);
     assert!(cluster.status().await.tasks.iter().all(|task| task.kind != "backfill"));
 }
 
