@@ -9,6 +9,7 @@ import fcntl
 import os
 import shutil
 import socket
+import statistics
 import struct
 import subprocess
 import sys
@@ -21,8 +22,7 @@ from ..clusters import run
 # A range that is reserved for benchmarks.
 SUBNET = "198.18.0"
 ROUND_TRIP_MS = 1.0
-# The switch is late by about this much in each direction, because it must wake up twice.
-SWITCH_MS = 0.05
+CALIBRATION_PROBES = 100
 DEVICE = "bench"
 # Packets are as large as those that a kernel hands to a network card, and many can wait.
 LINK = ["mtu", "65000", "txqueuelen", "10000"]
@@ -46,6 +46,11 @@ class Host(NamedTuple):
         return ["nsenter", f"--net=/proc/{os.getpid()}/fd/{self.namespace}", *words]
 
     def round_trip_ms(self) -> float:
+        """After a pause, the probe's own code is slow. So only a second probe is timed."""
+        self.probe_ms()
+        return self.probe_ms()
+
+    def probe_ms(self) -> float:
         with socket.socket() as probe:
             probe.settimeout(10)
             start = time.monotonic()
@@ -77,12 +82,20 @@ def enter_new_host(stack: contextlib.ExitStack, address: str) -> Host:
     return Host(address, opened(stack, OWN_NAMESPACE), device)
 
 
-def connect(stack: contextlib.ExitStack, hosts: list[Host]) -> None:
-    delay = (ROUND_TRIP_MS / 2 - SWITCH_MS) / 1000
+def switch(hosts: list[Host], round_trip_ms: float) -> subprocess.Popen[bytes]:
+    delay = round_trip_ms / 2 / 1000
     command = [sys.executable, str(Path(__file__).with_name("switch.py")), str(delay)]
     command += [f"{host.address}={host.device}" for host in hosts]
     devices = [host.device for host in hosts]
-    stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=devices))
+    return subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=devices)
+
+
+def connect(stack: contextlib.ExitStack, hosts: list[Host]) -> None:
+    """The switch is late by the time that it takes to wake up, which depends on the machine."""
+    with switch(hosts, ROUND_TRIP_MS):
+        probes = [hosts[0].round_trip_ms() for _ in range(CALIBRATION_PROBES)]
+    late_ms = statistics.median(probes) - ROUND_TRIP_MS
+    stack.enter_context(switch(hosts, max(0, ROUND_TRIP_MS - late_ms)))
 
 
 def enter(stack: contextlib.ExitStack, servers: int) -> list[Host]:
