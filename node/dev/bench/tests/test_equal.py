@@ -43,19 +43,23 @@ def test_each_distortion_is_reported(measured: Figures, verdict: str) -> None:
 def test_rates_are_compared_at_the_whole_limit_and_each_system_is_checked() -> None:
     table = stores.tables({"put": {"Balsa": rounds(600, 300), "etcd": rounds(200, 50)}})
     assert [line for line in table.splitlines() if "etcd" in line] == [
-        "|  | etcd | 200 (200–200) | 3.00 (3.00–3.00) | 1.0 | 2.0 | 3 | 0 |",
+        "|  | etcd | 200 (200–200) | 3.00 (3.00–3.00) | 6.00 (6.00–6.00) | 1.0 | 2.0 | 3 | 0 |",
         "|  | etcd | 99 | 50 | 1.00 | 4.00 | **not proportional** |",
     ]
 
 
 def test_orders_are_compared_with_postgres_if_it_ran() -> None:
-    def run(rate: int) -> Figures:
-        return rounds(2 * rate, rate, NewOrder={"per_second": rate})
+    def run(whole: int, half: int) -> Figures:
+        return {
+            part: [figures | {"NewOrder": {"per_second": figures["per_second"]}}]
+            for part, [figures] in rounds(whole, half).items()
+        }
 
-    table = orders.tables({"2": {"PostgreSQL": run(10), "Rust": run(25)}, "8": {"Rust": run(20)}})
+    two = {"PostgreSQL": run(10, 4), "Rust": run(25, 12)}
+    table = orders.tables({"2": two, "8": {"Rust": run(20, 10)}})
     assert table.splitlines()[3:5] == [
-        "|  | Rust | 1 500 | 2.50 | 3 | 2.0 | 1 |",
-        "| 8 | Rust | 1 200 |  | 3 | 2.0 | 1 |",
+        "|  | Rust | 1 500 | 2.50 | 3.00 | 3 | 2.0 | 1 |",
+        "| 8 | Rust | 1 200 |  |  | 3 | 2.0 | 1 |",
     ]
 
 

@@ -91,14 +91,23 @@ def measure(args: argparse.Namespace) -> Iterator[Figures]:
     return runs.all_runs(args, start, functools.partial(one_run, args.equal_cpu / 100))
 
 
+def ratio_cells(ours: Figures, theirs: Figures) -> list[str]:
+    """With the whole limit and with half of it."""
+    return [
+        number(runs.per_minute(ours[part][0]) / runs.per_minute(theirs[part][0]), 2)
+        for part in checks.PARTS_OF_LIMIT
+    ]
+
+
 def tables(sizes: Figures) -> str:
-    rows = [["warehouses", "system", "new orders a minute", f"÷ {PEER}"]]
+    rows = [["warehouses", "system", "new orders a minute", f"÷ {PEER}", "at half the limit"]]
     rows[0] += ["busiest server, µs", "p99, ms", "checkpoints"]
     for warehouses, systems in sizes.items():
-        rates = {name: runs.per_minute(rounds["whole"][0]) for name, rounds in systems.items()}
         for at, (name, rounds) in enumerate(systems.items()):
             [row] = rounds["whole"]
-            ratio = number(rates[name] / rates[PEER], 2) if name != PEER and PEER in rates else ""
+            head = ["" if at else warehouses, name, number(runs.per_minute(row))]
+            has_ratio = name != PEER and PEER in systems
+            leads = ratio_cells(rounds, systems[PEER]) if has_ratio else ["", ""]
             costs = [number(row["busiest_us"]), number(row["p99_ms"], 1), str(row["checkpoints"])]
-            rows.append(["" if at else warehouses, name, number(rates[name]), ratio, *costs])
+            rows.append([*head, *leads, *costs])
     return f"{markdown(rows)}\n\n{checks.table('warehouses', sizes)}"

@@ -52,15 +52,21 @@ def measure(args: argparse.Namespace) -> Iterator[Figures]:
             yield results
 
 
+def ratio_cells(ours: Figures, theirs: Figures) -> list[str]:
+    """With the whole limit and with half of it. They differ if throttling favours one system."""
+    spread = (ratios(ours[part], theirs[part], "per_second") for part in checks.PARTS_OF_LIMIT)
+    return [with_range(each, 2) for each in spread]
+
+
 def tables(loads: Figures) -> str:
-    rows = [["load", "system", "per second", "ratio", "p50, ms", "p99, ms"]]
-    rows[0] += ["busiest server, µs", "errors"]
+    rows = [["load", "system", "per second", "ratio", "ratio at half the limit"]]
+    rows[0] += ["p50, ms", "p99, ms", "busiest server, µs", "errors"]
     for load, systems in loads.items():
         for name, rounds in systems.items():
             row = spreads(rounds["whole"])
-            ratio = with_range(ratios(systems["Balsa"]["whole"], rounds["whole"], "per_second"), 2)
-            title, ratio = (load, "") if name == "Balsa" else ("", ratio)
+            head = [load if name == "Balsa" else "", name, with_range(row["per_second"])]
+            leads = ["", ""] if name == "Balsa" else ratio_cells(systems["Balsa"], rounds)
             times = [number(row[figure]["median"], 1) for figure in ("p50_ms", "p99_ms")]
             rest = [number(row["busiest_us"]["median"]), number(row["errors"]["max"])]
-            rows.append([title, name, with_range(row["per_second"]), ratio, *times, *rest])
+            rows.append([*head, *leads, *times, *rest])
     return f"{markdown(rows)}\n\n{checks.table('load', loads)}"
