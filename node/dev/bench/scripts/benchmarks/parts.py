@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from . import (
     archive,
+    authentication,
     board,
     busy_pages,
     etcd_api,
@@ -68,6 +69,9 @@ PARTS = {
     "restore": Part(restore.LOADS, restore.measure, restore.tables),
     "etcd-api": Part(etcd_api.LOADS, etcd_api.rates, table, SHORT),
     "memory": Part(["memory"], rates.memory, listing, "Range of the three nodes"),
+    "authentication": Part(
+        ["authentication"], authentication.measure, authentication.tables, SHORT
+    ),
     "live": Part(["live"], live.measure, listing, "{fine_rounds} rounds of {seconds} s"),
     "busy-pages": Part(["busy-pages"], busy_pages.measure, busy_pages.tables, "{pages_seconds} s"),
     "board": Part(["board"], board.measure, board.tables, "{long_seconds} notes"),
@@ -96,4 +100,5 @@ PAGE = [
     *("etcd-txn", "etcd-range", "memory", "wasm", "calls", "effects"),
     *("get-follower", "put-follower", "put-500-connections", "get-100k", "put-100k"),
     *("equal-rates", "equal-tpcc", "tpcc-start", loading.LOAD, *restore.LOADS),
+    "authentication",
 ]
