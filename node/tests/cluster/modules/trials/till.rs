@@ -64,17 +64,26 @@ pub(super) fn edit(project: &Path, file: &str, old: &str, new: &str) {
     fs::write(project.join(file), text.replace(old, new)).unwrap();
 }
 
+/// Builds the project's module, and compiles the module once for all nodes. On a busy machine,
+/// compiling the runtime of TypeScript takes longer than a test waits for a node.
 pub(super) async fn build(project: &Path) -> Vec<u8> {
+    let files = balsa_module(project, &["build"]).await;
+    let file = files.lines().next().unwrap();
+    balsa_module(project, &["check", file]).await;
+    fs::read(project.join(file)).unwrap()
+}
+
+/// Runs `balsa module`, which may take minutes, and returns its output.
+async fn balsa_module(project: &Path, arguments: &[&str]) -> String {
     // Where no Node.js was installed, it is beside Python.
     let path = format!("{}:{}/target/venv/bin", env::var("PATH").unwrap(), root().display());
-    let mut build = program();
-    build.args(["module", "build"]).current_dir(project).env("PATH", path).kill_on_drop(true);
-    build.env("CARGO_TARGET_DIR", target_dir()).env("CARGO_NET_OFFLINE", "true");
+    let mut balsa = program();
+    balsa.arg("module").args(arguments).current_dir(project).env("PATH", path).kill_on_drop(true);
+    balsa.env("CARGO_TARGET_DIR", target_dir()).env("CARGO_NET_OFFLINE", "true");
 
-    let built = tokio::time::timeout(BUILD, build.output()).await.expect("it ends").unwrap();
-    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    let files = String::from_utf8(built.stdout).unwrap();
-    fs::read(project.join(files.lines().next().unwrap())).unwrap()
+    let ran = tokio::time::timeout(BUILD, balsa.output()).await.expect("it ends").unwrap();
+    assert!(ran.status.success(), "{ran:?}");
+    String::from_utf8(ran.stdout).unwrap()
 }
 
 fn root() -> &'static Path {
