@@ -4,6 +4,7 @@
 
 mod desired_modules;
 mod layers;
+mod takeovers;
 
 use std::convert::Infallible;
 use std::path::PathBuf;

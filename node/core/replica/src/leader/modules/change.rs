@@ -319,13 +319,13 @@ impl Change {
         if depends_on_rows {
             self.expect_accepted(&candidate).await?;
         }
-        self.stop_predecessors(&candidate).await?;
 
-        let (review, held) = self.finish_review(&candidate, memo).await?;
+        let (review, mut held) = self.finish_review(&candidate, memo).await?;
         if is_rejected(&review) {
             drop(held);
             return self.reject(&row, &review).await;
         }
+        self.stop_predecessors(&candidate, &mut held).await?;
         let recorded = self.activate(&candidate, checked, &review).await?;
         drop(held);
         if self.operator.is_some() && matches!(recorded.outcome, Some(Recorded::Activated(_))) {
@@ -483,7 +483,6 @@ impl Change {
             ..candidate.activate.clone()
         };
 
-        self.expect_requested()?;
         self.overtake_files(name)?;
         self.stage_of_kind(StageKind::Activating, "activating");
         let index = match self.modules.log_change(Kind::Activate(activate)).await {

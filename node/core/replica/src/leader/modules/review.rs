@@ -199,14 +199,20 @@ impl Change {
 
         let mut held = None;
         if goes_on(&reviewed) {
-            held = Some(self.modules.writes.hold_commands().await);
-            // Once this entry is applied, so are all commands that were proposed before it.
-            self.modules.log_change(Kind::Tick(Tick {})).await?;
+            held = Some(self.hold_commands().await?);
             reviewed = reviews
                 .check_late_rows(reviewed, Urgency::Hotfix, LAST_ROUND_TIME_MAX, look)
                 .await?;
         }
         Ok((memo.last.insert((reviewed, seen)).0.review.clone(), held))
+    }
+
+    /// Returns once all earlier commands are applied. Later ones wait until the result is dropped.
+    pub(super) async fn hold_commands(&self) -> Result<HeldCommands, Undecided> {
+        let held = self.modules.writes.hold_commands().await;
+        // Once this entry is applied, so are all commands that were proposed before it.
+        self.modules.log_change(Kind::Tick(Tick {})).await?;
+        Ok(held)
     }
 }
 

@@ -132,10 +132,15 @@ impl Change {
         Ok(view.after_stopping(&old))
     }
 
-    /// Stops the modules whose services `module` takes over, if there are any.
+    /// Stops the modules whose services the candidate takes over. If there are any, commands wait
+    /// until `held` is dropped.
+    ///
+    /// The change can be withdrawn for the last time here. Later, a withdrawal would leave clients
+    /// without any module.
     pub(super) async fn stop_predecessors(
         &self,
         candidate: &Arc<Candidate>,
+        held: &mut Option<HeldCommands>,
     ) -> Result<(), Undecided> {
         let name = candidate.name();
         let module = &candidate.module;
@@ -143,17 +148,20 @@ impl Change {
         let removed = self.removed(name, module, &view)?;
         let predecessors = inspect::predecessors(&view, name, module, &removed, &self.allowed());
         if predecessors.is_empty() {
-            return Ok(());
+            return self.expect_requested();
         }
 
         // A module that was empty at the first check may have rows by now.
         if self.compare(candidate, &view).await?.rejection().is_some() {
             return Err(Undecided::Outdated);
         }
+        self.stage(&format!("stopping {}, whose state is kept", predecessors.join(" and ")));
+        if held.is_none() {
+            *held = Some(self.hold_commands().await?);
+            self.expect_still_empty(&predecessors, &view)?;
+        }
         self.expect_requested()?;
 
-        self.stage(&format!("stopping {}, whose state is kept", predecessors.join(" and ")));
-        let _held = self.keep_empty(&predecessors, &view).await?;
         for old in &predecessors {
             if removed.contains(old) {
                 self.modules.stop_module(old, &view).await?;
@@ -171,17 +179,8 @@ impl Change {
         Ok(())
     }
 
-    /// Holds commands back, so that those of `modules` that are empty in `checked` stay empty until
-    /// the result is dropped. If one has got a row already, the change begins anew.
-    async fn keep_empty(
-        &self,
-        modules: &[String],
-        checked: &View,
-    ) -> Result<HeldCommands, Undecided> {
-        let held = self.modules.writes.hold_commands().await;
-        // Once this entry is applied, so are all commands that were proposed before it.
-        self.modules.log_change(Kind::Tick(pb::Tick {})).await?;
-
+    /// Begins the change anew if one of `modules` has got its first row since `checked`.
+    fn expect_still_empty(&self, modules: &[String], checked: &View) -> Result<(), Undecided> {
         let newest = self.modules.applied.view();
         for name in modules {
             let has_rows = |view: &View| inspect::has_rows(view, name).map_err(ServiceError::from);
@@ -189,7 +188,7 @@ impl Change {
                 return Err(Undecided::Outdated);
             }
         }
-        Ok(held)
+        Ok(())
     }
 
     /// Begins the change anew if the check refuses the module in the newest state.
