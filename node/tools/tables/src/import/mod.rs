@@ -186,7 +186,7 @@ fn check_keys(files: &mut [Checked<'_>], options: &Options) -> Result<(), Error>
     for file in files {
         if options.overwrites
             && !counters::only_rises(file.table, options)
-            && let Some(flaw) = repeats::find(&mut file.spool)?
+            && let Some(flaw) = repeats::find(file.table, &mut file.spool)?
         {
             return Err(Error::Rows { file: file.name.clone(), flaws: vec![flaw] });
         }

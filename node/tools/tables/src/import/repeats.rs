@@ -3,8 +3,11 @@
 use std::collections::HashMap;
 use std::io;
 
+use balsa_sdk::abi::Kind;
+
 use super::Flaw;
 use super::spool::Spool;
+use crate::Table;
 
 /// Keys in memory at a time. They take about 20 MiB.
 const KEYS_MAX: usize = 400_000;
@@ -14,8 +17,23 @@ const PARTS: usize = 32;
 type Digest = [u8; 16];
 
 /// Returns the flaw of a row whose key an earlier row has with another value.
-pub(super) fn find(rows: &mut Spool) -> io::Result<Option<Flaw>> {
+pub(super) fn find(table: &Table, rows: &mut Spool) -> io::Result<Option<Flaw>> {
+    // A plain schedule can have many times for one key.
+    if table.collection.keyed || table.collection.kind() == Kind::Timer {
+        return find_within(&mut times_by_key(table, rows)?, KEYS_MAX);
+    }
     find_within(rows, KEYS_MAX)
+}
+
+/// A timer's stored key begins with its time. The result has that time as the value.
+fn times_by_key(table: &Table, timers: &mut Spool) -> io::Result<Spool> {
+    let mut times = Spool::new()?;
+    for row in timers.rows()? {
+        let row = row?;
+        let (time, key) = row.key[table.prefix.len()..].split_at(size_of::<u64>());
+        times.push(row.line, key, time)?;
+    }
+    Ok(times)
 }
 
 fn find_within(rows: &mut Spool, keys_max: usize) -> io::Result<Option<Flaw>> {

@@ -280,7 +280,10 @@ fn place(file: &str, table: &Table, batch: &Batch) -> String {
 }
 
 fn stopped(place: &str, sent: u64, failure: &EditFailure) -> Error {
-    let remedy = if failure.kind() == Kind::Conflict { "; --overwrite replaces it" } else { "" };
+    let remedy = match failure.kind() {
+        Kind::Conflict => "; --overwrite replaces it, unless an earlier line has the same key",
+        _ => "",
+    };
     Error::Refused(format!(
         "{place}: {}{remedy}\nrows imported before this line: {sent}; the same command goes \
          on from here",

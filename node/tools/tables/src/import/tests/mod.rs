@@ -5,6 +5,7 @@ mod files;
 mod foreign;
 mod plain;
 mod round_trip;
+mod timers;
 
 use std::sync::LazyLock;
 
