@@ -1,4 +1,4 @@
-//! A push that moves a service to another module leaves no moment without a module.
+//! A push that moves a service to another module must not leave commands without a module.
 
 use balsa_engine::command::Outcome as CallOutcome;
 use balsa_protocol::Stage;
@@ -20,15 +20,17 @@ struct Takeover {
 
 impl Takeover {
     async fn begin(node: &Replica) -> Self {
-        // The name in the module's metadata.
-        let (mut wasm, name) = (board(), b"\x12\x05board");
+        let mut wasm = board();
+        // The module's name, as its metadata encodes it.
+        let name = b"\x12\x05board";
         let at = wasm.windows(name.len()).position(|bytes| bytes == name).unwrap();
         wasm[at..][..name.len()].copy_from_slice(b"\x12\x05plank");
         let allow = vec!["takeover:board".into()];
         let push = ModulePushRequest { wasm: wasm.into(), allow, ..Default::default() };
 
         let held = node.0.writes.hold_commands().await;
-        let ((sender, mut stages), node) = (mpsc::channel(100), node.clone());
+        let (sender, mut stages) = mpsc::channel(100);
+        let node = node.clone();
         let push = async move { node.0.seat.carry_out(Call::PushModule(push), &sender).await };
         let push = tokio::spawn(push);
         while !stages.recv().await.expect("the push goes on").text.starts_with("stopping board") {}
