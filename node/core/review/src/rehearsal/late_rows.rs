@@ -14,8 +14,9 @@ use balsa_engine::storage::keys;
 use balsa_engine::wasm::{HostFault, Module};
 use balsa_sdk::abi::{self, Collection, Phase, Work};
 
+use super::indexes::{compared_indexes, converted_maps, indexes};
 use super::work::{STEP_ROWS, describe_failure, failure_of};
-use super::{Rehearsed, Unfinished, compared_indexes, converted_maps, declared, stored_prefix};
+use super::{Rehearsed, Unfinished, declared, stored_prefix};
 use crate::{Candidate, Review, Stage, Urgency, Watcher};
 
 /// Rows that are brought to the copy between two looks at its memory.
@@ -58,7 +59,7 @@ impl LateRows {
                 && !incomplete_indexes.contains(&index.name)
                 && !is_copy(&index.map)
         };
-        let indexes: Vec<_> = super::indexes(&candidate.module).filter(matters).collect();
+        let indexes: Vec<_> = indexes(&candidate.module).filter(matters).collect();
 
         let is_thorough = candidate.urgency == Urgency::Normal;
         let is_unread = |map: &Collection| indexes.iter().all(|index| index.map != map.name);

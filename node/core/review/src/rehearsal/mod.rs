@@ -7,9 +7,11 @@
 //! | `migrations` | the activation, and the steps during which the module answers no calls |
 //! | `pause` | how long those steps take |
 //! | `work` | conversions, copies and indexes, on every row |
+//! | `indexes` | which indexes are compared with their maps |
 //! | `late_rows` | the rows that clients write between the copy and the activation |
 //! | `timers` | new timers that would start in only some clusters |
 
+mod indexes;
 mod late_rows;
 mod migrations;
 mod pause;
@@ -25,8 +27,10 @@ use balsa_engine::state_machine::{Fate, Fork, Reader, View};
 use balsa_engine::storage::keys;
 use balsa_engine::wasm::{HostFault, Module};
 use balsa_protocol::command as pb;
-use balsa_sdk::abi::{self, Collection};
+use balsa_sdk::abi::Collection;
 
+pub use self::indexes::compares_indexes;
+use self::indexes::converted_maps;
 pub use self::late_rows::LateRows;
 pub(crate) use self::late_rows::watched_prefixes;
 use crate::replay::is_about_versions;
@@ -188,35 +192,6 @@ impl Figures {
             *self.effects.entry(event.effect.target.clone()).or_default() += 1;
         }
     }
-}
-
-/// Whether a review of this module can find [changed](Review::changed_indexes) or
-/// [unchanged indexes](Review::unchanged_indexes).
-pub fn compares_indexes(view: &View, module: &Module) -> bool {
-    compared_indexes(view, module).next().is_some()
-}
-
-/// The indexes that are unique, or whose map gets values of a new version.
-fn compared_indexes<'a>(view: &View, module: &'a Module) -> impl Iterator<Item = &'a Collection> {
-    let converted: Vec<_> = converted_maps(view, module).collect();
-    let is_converted =
-        move |name: &str| converted.iter().any(|map| map.name == name && map.keeps_type);
-    indexes(module).filter(move |index| index.unique || is_converted(&index.map))
-}
-
-/// The maps of `module` whose values have another version in the active module.
-fn converted_maps<'a>(view: &View, module: &'a Module) -> impl Iterator<Item = &'a Collection> {
-    let active = view.registry().get(module.name());
-    let maps = |module| declared(module).filter(|map| map.kind() == abi::Kind::Map);
-    declared(module).filter(move |new| {
-        let mut old = active.into_iter().flat_map(|active| maps(&active.module));
-        new.kind() == abi::Kind::Map
-            && old.any(|old| old.name == new.name && old.version != new.version)
-    })
-}
-
-fn indexes(module: &Module) -> impl Iterator<Item = &Collection> {
-    declared(module).filter(|collection| collection.kind() == abi::Kind::Index)
 }
 
 pub(crate) fn declared(module: &Module) -> impl Iterator<Item = &Collection> {

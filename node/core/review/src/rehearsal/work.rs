@@ -12,7 +12,8 @@ use balsa_engine::wasm::HostFault;
 use balsa_protocol::command::{TrialFinding, TrialFindingKind};
 use balsa_sdk::abi::{self, Collection, Phase, Work};
 
-use super::{Rehearsal, Unfinished, declared, indexes};
+use super::indexes::indexes;
+use super::{Rehearsal, Unfinished, declared};
 use crate::replay::outcome;
 use crate::{Stage, Urgency};
 
