@@ -10,8 +10,9 @@ use balsa_engine::state_machine::Fork;
 use balsa_engine::wasm::HostFault;
 use balsa_protocol::command::activation::Outcome as Recorded;
 
+use super::indexes::indexes;
 use super::pause::Pause;
-use super::{Rehearsal, Unfinished, indexes, stored_prefix};
+use super::{Rehearsal, Unfinished, stored_prefix};
 use crate::replay::{has_succeeded, outcome};
 use crate::words::{FAILED, WITHHELD};
 use crate::{Stage, Urgency};
