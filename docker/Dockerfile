@@ -1,7 +1,7 @@
 # The images `balsa` and `balsa-client`, built from source or with an existing binary.
 #
-#   docker build -f docker/Dockerfile --target server -t balsa:0.6.0 .
-#   docker build -f docker/Dockerfile --target client -t balsa-client:0.6.0 .
+#   docker build -f docker/Dockerfile --target server -t balsa:0.7.0 .
+#   docker build -f docker/Dockerfile --target client -t balsa-client:0.7.0 .
 #
 # The context of the targets server-from-binary and client-from-binary is a directory with `balsa`,
 # its tools, `check-then-stay`, directories `modules` and `doc`, and an empty `data`;
@@ -16,7 +16,7 @@ ARG RUST=docker.io/library/rust:1.95-bookworm
 # --- With an existing binary ----------------------------------------------------------------------
 
 FROM scratch AS server-base
-ARG VERSION=0.6.0
+ARG VERSION=0.7.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="balsa" \
       org.opencontainers.image.description="Replicated gRPC service with logic in WebAssembly" \
@@ -42,7 +42,7 @@ COPY modules/ /usr/local/share/balsa/modules/
 COPY doc/ /usr/local/share/doc/balsa/
 
 FROM ${BASE} AS client-base
-ARG VERSION=0.6.0
+ARG VERSION=0.7.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="balsa-client" \
       org.opencontainers.image.description="Checks a Balsa cluster, and has its command line" \

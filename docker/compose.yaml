@@ -5,7 +5,7 @@
 name: balsa
 
 x-node: &node
-  image: balsa:0.6.0
+  image: balsa:0.7.0
   restart: unless-stopped
   # A stopping node transfers leadership, drains and writes its state.
   stop_grace_period: 60s
@@ -22,7 +22,7 @@ x-node: &node
 services:
   # Creates a CA once, and at each `up` a certificate for all nodes, which lasts as long as the CA.
   certs:
-    image: balsa-client:0.6.0
+    image: balsa-client:0.7.0
     # Builds the image for the client too.
     build:
       context: ..
@@ -89,7 +89,7 @@ services:
       - .:/etc/balsa
 
   client:
-    image: balsa-client:0.6.0
+    image: balsa-client:0.7.0
     environment:
       BALSA_ENDPOINTS: balsa-0:6000,balsa-1:6000,balsa-2:6000
       # The nodes' certificate, which may call all modules and run operators' commands.

@@ -37,6 +37,6 @@ generatorOptions:
 images:
   # Overlays set newName and newTag.
   - name: balsa
-    newTag: 0.6.0
+    newTag: 0.7.0
   - name: balsa-client
-    newTag: 0.6.0
+    newTag: 0.7.0

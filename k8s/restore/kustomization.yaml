@@ -28,4 +28,4 @@ labels:
 
 images:
   - name: balsa
-    newTag: 0.6.0
+    newTag: 0.7.0

@@ -46,4 +46,4 @@ labels:
 
 images:
   - name: balsa-client
-    newTag: 0.6.0
+    newTag: 0.7.0

@@ -15,11 +15,11 @@ use crate::state_machine::EffectEvent;
 
 /// The newest version of the host's semantics: what a given entry means to `apply`. Each release
 /// has one. A cluster uses the version once all of its members know it.
-pub const APPLY_VERSION: u32 = 14;
+pub const APPLY_VERSION: u32 = 15;
 
 /// The oldest version that a node gives to a new entry: the version of the previous release, from
 /// which a cluster upgrades node by node. Entries of older versions are only replayed.
-pub const OLDEST_APPLY_VERSION: u32 = 13;
+pub const OLDEST_APPLY_VERSION: u32 = 14;
 
 /// The first apply version that remembers opaque keys beyond the window, and knows which keys a
 /// restore has lost.

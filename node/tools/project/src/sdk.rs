@@ -19,7 +19,7 @@ use super::typescript::Package;
 use crate::{Error, file_error};
 
 /// Orders copies: the number of this release of Balsa.
-const RELEASE: i64 = 8;
+const RELEASE: i64 = 9;
 /// The version of this binary's SDK.
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The first release whose SDK in Rust compiles the generated code, and its version.
