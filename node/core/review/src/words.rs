@@ -62,6 +62,15 @@ pub fn finding(finding: &TrialFinding) -> String {
             format!("its migration breaks the invariant, on the state {place}")
         }
         TrialFindingKind::InvariantByCall => format!("{method} breaks the invariant {place}"),
+        TrialFindingKind::ActiveInvariantByMigration => {
+            format!("its migration breaks the active version's invariant, on the state {place}")
+        }
+        TrialFindingKind::ActiveInvariantByCall => {
+            format!("{method} breaks the active version's invariant {place}")
+        }
+        TrialFindingKind::InvariantRemoved => {
+            "it has no invariant, although the active version has one".into()
+        }
         TrialFindingKind::BackgroundWork => {
             format!("the background work on `{method}` cannot finish with the stored rows")
         }

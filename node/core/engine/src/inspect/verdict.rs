@@ -43,6 +43,8 @@ pub enum Kind {
     Pause,
     /// The version fails on a copy of the state: in a call, its invariant or its background work.
     Trial,
+    /// A migration or a conversion was not tried to its end. Only a rehearsal finds this.
+    Untried,
 }
 
 /// One reason to refuse a change.
@@ -104,6 +106,7 @@ impl Kind {
             Self::Takeover => "takeover",
             Self::Pause => "pause",
             Self::Trial => "trial",
+            Self::Untried => "untried",
         };
         // A module chooses its names, and operators paste ids into shells.
         let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"._-+/".contains(&byte) {

@@ -121,6 +121,10 @@ function described({ kind = "", method, index }) {
     TRAP: `${name} traps ${place}, where the active version did not`,
     INVARIANT_BY_MIGRATION: `its migration breaks the invariant, on the state ${place}`,
     INVARIANT_BY_CALL: `${name} breaks the invariant ${place}`,
+    ACTIVE_INVARIANT_BY_MIGRATION:
+      `its migration breaks the active version's invariant, on the state ${place}`,
+    ACTIVE_INVARIANT_BY_CALL: `${name} breaks the active version's invariant ${place}`,
+    INVARIANT_REMOVED: "it has no invariant, although the active version has one",
     BACKGROUND_WORK: `the background work on \`${name}\` cannot finish with the stored rows`,
     EXCUSED_TRAP: `${name} traps ${place}, perhaps only on the copy`,
     INVARIANT_FAILED_BEFORE: `the data already broke the invariant ${place}`,
