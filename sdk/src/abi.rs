@@ -269,6 +269,12 @@ pub struct Work {
     /// The log index of the last step, if that has succeeded.
     #[prost(uint64, tag = "15")]
     pub index: u64,
+    /// Of a build: other code has done a part of it, so a check follows.
+    #[prost(bool, tag = "16")]
+    pub is_inherited: bool,
+    /// Of a copy that an activation has begun anew: the host may give it the earlier progress.
+    #[prost(bool, tag = "17")]
+    pub can_resume: bool,
 }
 
 /// An index is built in the first three phases, and only a unique one needs the third.
@@ -339,6 +345,11 @@ impl Declaration {
 }
 
 impl Collection {
+    /// The map from which an index, a feed or a copy is derived. Otherwise empty.
+    pub fn source(&self) -> &str {
+        if self.copy_of.is_empty() { &self.map } else { &self.copy_of }
+    }
+
     /// Whether both have the same rows. An item and a map with the same name do not.
     pub fn is_stored_like(&self, other: &Self) -> bool {
         self.name == other.name && (self.kind() == Kind::Item) == (other.kind() == Kind::Item)

@@ -8,7 +8,7 @@ use super::migration::{Progress, Takeover};
 use super::{
     Code, Collection, Collections, building, end_backfill, resume_backfill, seed, tasks, timer,
 };
-use crate::abi::{self, Kind, Phase, Record};
+use crate::abi::{self, Kind, Phase, Record, Work};
 use crate::context::Context;
 use crate::item::Item;
 use crate::local::{self, Guard, Migration};
@@ -394,7 +394,7 @@ pub(super) enum Continuity {
     /// It is derived from a map, and only the version of that map's values has changed, not their
     /// type.
     MapConverted,
-    /// It is new, has changed, or is incomplete.
+    /// It is new, or has changed.
     Broken,
 }
 
@@ -425,7 +425,8 @@ fn continuity(
     }
 }
 
-/// Begins the work that a collection needs. Work of the previous version begins anew.
+/// Begins the work that a collection needs. The previous version's work goes on if the collection
+/// is unchanged.
 #[cold]
 fn plan(ctx: &mut Context, collection: &Collection, continuity: Continuity) -> Result<(), Status> {
     let name = collection.name;
@@ -434,19 +435,29 @@ fn plan(ctx: &mut Context, collection: &Collection, continuity: Continuity) -> R
     }
     let mut work = building::WORK.take(ctx, name)?;
     let report = work.take_if(|work| work.is_check);
-    let unfinished = work.map(|work| work.phase());
-    let continuity = if unfinished.is_none() { continuity } else { Continuity::Broken };
-    let is_done = continuity == Continuity::Unchanged;
+    let unfinished = work.as_ref().map(Work::phase);
+    let is_unchanged = continuity == Continuity::Unchanged;
+    let is_done = is_unchanged && unfinished.is_none();
     let needs_rewrite = collection.is_rewritten() && !is_done;
 
+    // Neither depends on a function of the module: a rewritten value has the version for good.
+    let is_resumable = match collection.code {
+        Code::Handler(_) => collection.keyed,
+        _ => unfinished == Some(Phase::Rewrite),
+    };
     match collection.code {
-        Code::Index(index, upkeep) => (upkeep.plan)(ctx, collection, index, continuity, report),
+        Code::Index(index, upkeep) => {
+            (upkeep.plan)(ctx, collection, index, continuity, work.or(report))
+        }
         // Clients have missed changes, or hold values of another version: their cursors end here.
         Code::Feed { .. } if !is_done => Item::new(name).set(ctx, &ctx.index()),
         _ if unfinished == Some(Phase::Delete) => Err(Status::failed_precondition(format!(
             "the rows of an earlier `{name}` are still being deleted; try again when that is done"
         ))),
         Code::Handler(job) if collection.job => job.activate(ctx),
+        _ if let Some(work) = work.filter(|_| is_unchanged && is_resumable) => {
+            building::go_on(ctx, name, work)
+        }
         Code::Handler(timers) if !is_done => timers.index(ctx, None),
         _ if needs_rewrite && building::has_rows(ctx, collection.range()) => {
             building::begin(ctx, name, Phase::Rewrite)

@@ -6,6 +6,10 @@
 //! The function of an index can change without any sign. So each activation begins a *check*, which
 //! lets lookups serve. It fills before it sweeps, so that an entry always has its old or its new key.
 //!
+//! A build goes on through an activation, which may have changed the function too. So a check
+//! follows such a build, and begins with a report. The host spares the module either check if its
+//! review has compared all rows.
+//!
 //! Once an index is known to differ, it has a *report*: from the check, from a write, or from the
 //! host, which has rehearsed the check. Until the check has filled it, it takes no new unique key.
 //!
@@ -33,15 +37,32 @@ pub(super) const WORK: Map<String, Work> = Map::new(abi::WORK);
 
 /// Rows of a step. With a few indexes on small values, that is a tenth of a command's fuel.
 const STEP_ROWS: u32 = if cfg!(test) { 2 } else { 400 };
-/// The same for a check. It follows each activation, so its steps should not run out of fuel.
-pub(super) const CHECK_ROWS: u32 = if cfg!(test) { 2 } else { 32 };
+/// The same for a check. It can follow any activation, so its steps should not run out of fuel.
+const CHECK_ROWS: u32 = if cfg!(test) { 2 } else { 32 };
 
 /// Begins work on a collection, in place of any other.
 #[cold]
 pub(super) fn begin(ctx: &mut Context, name: &str, phase: Phase) -> Result<(), Status> {
-    let now_ms = ctx.now_ms();
-    let work = Work { phase: phase.into(), step: STEP_ROWS, ..Work::default() };
-    WORK.insert(ctx, name, &Work { time_ms: now_ms, progress_ms: now_ms, ..work })
+    go_on(ctx, name, first_step(phase))
+}
+
+pub(super) fn first_step(phase: Phase) -> Work {
+    Work { phase: phase.into(), step: STEP_ROWS, ..Work::default() }
+}
+
+#[cold]
+pub(super) fn begin_check(
+    ctx: &mut Context,
+    index: &str,
+    follows_conversion: bool,
+) -> Result<(), Status> {
+    let check = Work { is_check: true, follows_conversion, ..first_step(Phase::Fill) };
+    go_on(ctx, &check_of(index), check)
+}
+
+/// Whether the build of an index has passed any row.
+pub(super) fn has_begun(build: &Work) -> bool {
+    build.phase() != Phase::Sweep || !build.after.is_empty()
 }
 
 /// All of [`WORK`]. [`Map::range`] would add kilobytes to a module that does not use it.
@@ -79,8 +100,7 @@ pub(super) fn note_difference(ctx: &mut Context, name: &str) -> Result<(), Statu
 #[cold]
 pub(super) fn begin_again(collections: &Collections, index: &str) -> Result<(), Status> {
     let ctx = &mut Context::new();
-    // No step runs before the end of a migration, so one that is planned has not begun.
-    if WORK.get(ctx, index)?.is_some_and(|work| !work.is_check) {
+    if WORK.get(ctx, index)?.is_some_and(|work| !work.is_check && !has_begun(&work)) {
         return Ok(());
     }
     WORK.remove(ctx, &check_of(index));
@@ -100,8 +120,10 @@ pub(super) fn expect_index(name: &str, is_write: bool) -> Result<Listing, Status
     }
 
     // Once the index has all rows, writes are checked, and can remove its duplicates. Those of a
-    // migration come before the build, which waits for them.
-    if is_write && (work.phase() == Phase::Verify || local::IS_MIGRATING.get()) {
+    // migration come before the build, which waits for them. An inherited build may lack rows, so
+    // it takes new keys only while duplicates stop it.
+    let takes_keys = !work.is_inherited || !work.duplicates.is_empty();
+    if is_write && (work.phase() == Phase::Verify && takes_keys || local::IS_MIGRATING.get()) {
         return Ok(Listing::Exact);
     }
     let message = match work.failures {
@@ -144,6 +166,11 @@ pub(super) fn step(
         (Phase::Rewrite, Some((map, _))) => rewrite(map, &page)?,
         (Phase::Sweep | Phase::Fill | Phase::Verify, Some((_, Code::Index(index, upkeep)))) => {
             if let Some(duplicates) = (upkeep.step)(ctx, index, &page, &mut work)? {
+                // The function of an earlier version may have made them.
+                let is_stale = |row: &Bytes| !index.has_entry(ctx, row).unwrap_or(false);
+                if work.is_inherited && duplicates.iter().any(is_stale) {
+                    return begin(ctx, key, Phase::Sweep);
+                }
                 let error = "two entries have the same key".to_owned();
                 return postpone(ctx, key, Work { duplicates, error, ..work });
             }
@@ -166,6 +193,10 @@ pub(super) fn step(
             go_on(ctx, key, work)
         }
         None if phase == Phase::Delete => free_name(collections, ctx, name),
+        None if work.is_inherited => {
+            report(ctx, name, 0)?;
+            begin_check(ctx, name, false)
+        }
         None => {
             if work.repaired == 0 {
                 // The report of a difference that commands have mended.

@@ -6,7 +6,8 @@
 //! complete.
 //!
 //! Another version may have changed the source alone, or may have had another function. So each
-//! activation of other code begins anew. New settings or limits run no activation in the module.
+//! activation of other code begins anew. The host undoes that if its review has found that both
+//! versions copy all entries alike. New settings or limits run no activation in the module.
 
 use std::mem::transmute;
 use std::{fmt, ptr};
@@ -275,13 +276,14 @@ impl MapCopy {
             WORK.remove(ctx, index);
             WORK.remove(ctx, &building::check_of(index));
         }
-        if self.indexes(all).chain([to]).any(|name| has_rows(ctx, name)) {
-            building::begin(ctx, to, Phase::Sweep)
+        let phase = if self.indexes(all).chain([to]).any(|name| has_rows(ctx, name)) {
+            Phase::Sweep
         } else if has_rows(ctx, from) {
-            building::begin(ctx, to, Phase::Fill)
+            Phase::Fill
         } else {
-            Ok(())
-        }
+            return Ok(());
+        };
+        building::go_on(ctx, to, Work { can_resume: true, ..building::first_step(phase) })
     }
 
     /// Deletes some rows of the indexes, or then of the copy. It decodes none, since an earlier

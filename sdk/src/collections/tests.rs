@@ -7,6 +7,7 @@ mod ends;
 mod going_back;
 mod jobs;
 mod migrations;
+mod releases;
 mod repairs;
 mod streams;
 mod timers;

@@ -2,10 +2,10 @@
 
 use prost::bytes::Bytes;
 
-use super::Collection;
 use super::activation::Continuity;
 use super::audit::audit_index;
-use super::building::{self, CHECK_ROWS, WORK, check_of, go_on, report};
+use super::building::{self, WORK, check_of, go_on, report};
+use super::{Collection, cursor};
 use crate::abi::{Phase, Work};
 use crate::context::{Context, View};
 use crate::item::check_size;
@@ -32,18 +32,29 @@ type Plan =
     fn(&mut Context, &Collection, &dyn Rebuild, Continuity, Option<Work>) -> Result<(), Status>;
 type Step = fn(&View, &dyn Rebuild, &Page, &mut Work) -> Result<Option<Vec<Bytes>>, Status>;
 
-/// Begins to build an index, or to check a complete one. `report` is the previous version's.
+/// Begins or continues to build an index, or begins to check a complete one. `earlier` is the
+/// previous version's build, or its report.
 #[cold]
 fn plan(
     ctx: &mut Context,
     collection: &Collection,
     index: &dyn Rebuild,
     continuity: Continuity,
-    report: Option<Work>,
+    mut earlier: Option<Work>,
 ) -> Result<(), Status> {
     let check = WORK.take(ctx, &check_of(collection.name))?;
-    // If its keys have evidently changed, lookups wait for a build.
-    if continuity != Continuity::Broken && agrees(ctx, collection, index) {
+    let report = earlier.take_if(|work| work.is_check);
+
+    // If its keys have evidently changed, lookups wait for a new build.
+    if let Some(build) = earlier {
+        let is_worth_keeping = continuity == Continuity::Unchanged
+            && build.phase() != Phase::Delete
+            && building::has_begun(&build)
+            && is_large(ctx, collection);
+        if is_worth_keeping && agrees(ctx, collection, index, Some(&build)) {
+            return go_on(ctx, collection.name, Work { is_inherited: true, ..build });
+        }
+    } else if continuity != Continuity::Broken && agrees(ctx, collection, index, None) {
         let lacks_converted_keys =
             check.as_ref().is_some_and(|it| it.follows_conversion && it.phase() == Phase::Fill);
         let is_converted = continuity == Continuity::MapConverted;
@@ -62,22 +73,39 @@ fn plan(
     if has_rows { building::begin(ctx, collection.name, Phase::Sweep) } else { Ok(()) }
 }
 
-/// Whether the first and last rows of an index and of its map belong together.
+/// Whether the first and last rows of an index and of its map belong together, as far as its
+/// `build` has come.
 #[cold]
-fn agrees(view: &View, collection: &Collection, index: &dyn Rebuild) -> bool {
+fn agrees(view: &View, collection: &Collection, index: &dyn Rebuild, build: Option<&Work>) -> bool {
+    let is_past = |phase: Phase, key: &[u8]| {
+        build.is_none_or(|build| match build.phase() == phase {
+            true => cursor::has_passed(build, key),
+            false => build.phase > phase as i32,
+        })
+    };
     let ends = |name| {
         let range = name::map_range(name).limit(SAMPLE_ROWS);
         [view.scan(&range), view.scan(&range.reverse())]
     };
     let has_rows = |page: &Page| {
-        page.iter().all(|(key, value)| {
+        page.iter().filter(|(key, _)| is_past(Phase::Fill, key)).all(|(key, value)| {
             let rows = index.rows_of(key, page.slice(value));
             rows.is_ok_and(|rows| rows.iter().all(|row| view.get_head(row, 0).is_some()))
         })
     };
-    let has_entries =
-        |page: &Page| page.iter().all(|(row, _)| index.has_entry(view, row).unwrap_or(false));
+    let has_entries = |page: &Page| {
+        let mut swept = page.iter().filter(|(row, _)| is_past(Phase::Sweep, row));
+        swept.all(|(row, _)| index.has_entry(view, row).unwrap_or(false))
+    };
     ends(collection.map).iter().all(has_rows) && ends(collection.name).iter().all(has_entries)
+}
+
+/// Whether an index or its map has rows that [`agrees`] does not see.
+#[cold]
+fn is_large(view: &View, index: &Collection) -> bool {
+    let has_more =
+        |name| view.scan(&name::map_range(name).keys_only().limit(SAMPLE_ROWS)).has_more();
+    has_more(index.map) || has_more(index.name)
 }
 
 /// Begins the check of an index, unless [`agrees`] has seen all of its rows. `earlier` is what the
@@ -89,18 +117,13 @@ fn begin_check(
     earlier: [Option<Work>; 2],
     follows_conversion: bool,
 ) -> Result<(), Status> {
-    let is_large =
-        |name| ctx.scan(&name::map_range(name).keys_only().limit(SAMPLE_ROWS)).has_more();
-    if matches!(earlier, [None, None]) && !is_large(index.map) && !is_large(index.name) {
+    if matches!(earlier, [None, None]) && !is_large(ctx, index) {
         return Ok(());
     }
     if matches!(earlier, [Some(check), Some(_)] if check.phase() != Phase::Verify) {
         report(ctx, index.name, 0)?;
     }
-
-    let phase = Phase::Fill.into();
-    let check = Work { phase, step: CHECK_ROWS, is_check: true, ..Work::default() };
-    go_on(ctx, &check_of(index.name), Work { follows_conversion, ..check })
+    building::begin_check(ctx, index.name, follows_conversion)
 }
 
 /// Does the phase of `work` on one page. Returns the duplicates that stop it, if any.
