@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use balsa_engine::state_machine::{Reader, Tap, Tapped, View, WrittenKeys};
+use balsa_engine::state_machine::{Reader, Tap, Tapped, View};
 use balsa_protocol::command::Call;
 
-use crate::rehearsal::watched_prefixes;
+use crate::rehearsal::LateKeys;
 use crate::{Candidate, Rewind};
 
 /// Evidence that is still being collected. It holds pages of the state's file, so finish it soon.
@@ -28,7 +28,7 @@ pub struct Evidence {
     /// Recent commands with their earlier rows.
     pub(crate) rewinds: Vec<Rewind>,
     /// Only if an activation follows: the keys written after `start`.
-    pub(crate) written: Option<WrittenKeys>,
+    pub(crate) written: Option<LateKeys>,
 }
 
 impl Evidence {
@@ -53,8 +53,7 @@ impl Evidence {
 impl Listening {
     /// Takes the newest state. This waits for the batch that the state machine is applying.
     pub fn begin(real: &Reader, candidate: &Candidate, will_activate: bool) -> Self {
-        let prefixes = watched_prefixes(&real.view(), &candidate.module);
-        let written = (will_activate && !prefixes.is_empty()).then(|| real.watch_writes(prefixes));
+        let written = will_activate.then(|| LateKeys::watch(real, &candidate.module)).flatten();
 
         let (tap, start) = real.tap(candidate.name());
         Self { evidence: Evidence { start, written, ..Evidence::of_state(real) }, tap }

@@ -51,6 +51,10 @@ pub struct Review {
     pub changed_indexes: Vec<String>,
     /// For [`pb::Activate::unchanged_indexes`].
     pub unchanged_indexes: Vec<String>,
+    /// For [`pb::Activate::kept_work`].
+    pub kept_work: Vec<String>,
+    /// For [`pb::Activate::outdated_builds`].
+    pub outdated_builds: Vec<String>,
     /// For how long the migrations would stop the module's calls; 0: there is no estimate.
     pub pause_ms: u64,
     /// What the candidate's invariant says after the migrations. Its message is users' data.
@@ -83,6 +87,8 @@ impl Review {
             depends_on_rows: false,
             changed_indexes: Vec::new(),
             unchanged_indexes: Vec::new(),
+            kept_work: Vec::new(),
+            outdated_builds: Vec::new(),
             pause_ms: 0,
             invariant: None,
             figures: Figures::default(),

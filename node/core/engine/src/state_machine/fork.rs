@@ -232,7 +232,7 @@ impl Fork {
         self.publish_unlogged()
     }
 
-    fn publish_unlogged(&mut self) -> Result<(), HostFault> {
+    pub(super) fn publish_unlogged(&mut self) -> Result<(), HostFault> {
         self.machine.merge_unlogged()?;
         self.machine.publish();
         Ok(())

@@ -125,6 +125,7 @@ impl StateMachine {
         if let Some(previous) = &mut previous {
             previous.converted |= configured.is_some_and(|it| it.writes > 0);
         }
+        self.continue_work(change.activate, &module)?;
         for index in &change.activate.changed_indexes {
             sdk_rows::report_difference(&mut self.txn, name, index)?;
         }

@@ -76,7 +76,7 @@ pub fn work(txn: &Txn, module: &str, name: &str) -> Result<Option<Work>, HostFau
 }
 
 /// The check of an index, until it has ended.
-fn check(txn: &Txn, module: &str, index: &str) -> Result<Option<Work>, HostFault> {
+pub(super) fn check(txn: &Txn, module: &str, index: &str) -> Result<Option<Work>, HostFault> {
     read(txn, module, &work_key(index, abi::CHECK))
 }
 
@@ -96,6 +96,10 @@ pub(super) fn set_work(txn: &mut Txn, module: &str, name: &str, work: &Work) {
     txn.put(Key::State { module, key: &work_key(name, "") }.encode(), work.encode_to_vec());
 }
 
+pub(super) fn delete_work(txn: &mut Txn, module: &str, name: &str) {
+    txn.delete(Key::State { module, key: &work_key(name, "") }.encode());
+}
+
 /// Tells the SDK that an index differs from its map, if it is checking that one.
 pub(super) fn report_difference(txn: &mut Txn, module: &str, index: &str) -> Result<(), HostFault> {
     let key = Key::State { module, key: &work_key(index, "") }.encode();
@@ -109,12 +113,12 @@ pub(super) fn report_difference(txn: &mut Txn, module: &str, index: &str) -> Res
 pub(super) fn report_agreement(txn: &mut Txn, module: &str, index: &str) -> Result<(), HostFault> {
     let is_converted = check(txn, module, index)?.is_some_and(|check| check.follows_conversion);
     if is_converted && work(txn, module, index)?.is_some_and(|report| report.is_check) {
-        txn.delete(Key::State { module, key: &work_key(index, "") }.encode());
+        delete_work(txn, module, index);
     }
     Ok(())
 }
 
-fn work_key(collection: &str, suffix: &str) -> Vec<u8> {
+pub(super) fn work_key(collection: &str, suffix: &str) -> Vec<u8> {
     Map::<String, Work>::new(abi::WORK).stored_key(&[collection, suffix].concat())
 }
 

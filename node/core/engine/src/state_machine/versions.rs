@@ -63,6 +63,8 @@ pub(super) enum Feature {
     LateRetries,
     /// The state records the last pause of effects.
     LastPause,
+    /// An activation begins no work on the indexes and copies that its review has compared.
+    KeptWork,
 }
 
 impl Feature {
@@ -78,6 +80,7 @@ impl Feature {
             Self::Positions | Self::Repeats | Self::Corrections | Self::Sequences => 12,
             Self::Eviction | Self::Footprints | Self::StableKeys | Self::Batches => 13,
             Self::LastingRejections | Self::LateRetries | Self::LastPause => 14,
+            Self::KeptWork => 15,
         }
     }
 }

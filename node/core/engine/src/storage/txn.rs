@@ -98,6 +98,11 @@ impl Txn {
         self.command.get(key).is_some()
     }
 
+    /// Whether the running command has written or deleted any key with this prefix.
+    pub(crate) fn has_changed_any(&self, prefix: &[u8]) -> bool {
+        self.command.range(prefix, keys::after_prefix(prefix).as_deref()).next().is_some()
+    }
+
     /// The keys with this prefix under which the running command has stored a value.
     pub(crate) fn put_keys(&self, prefix: &[u8]) -> impl Iterator<Item = &[u8]> {
         let changes = self.command.range(prefix, super::keys::after_prefix(prefix).as_deref());

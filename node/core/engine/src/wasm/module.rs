@@ -98,6 +98,8 @@ impl Method {
 /// What loading makes of a module's bytes.
 pub(super) struct Compiled {
     pub(super) hash: ModuleHash,
+    /// Of all sections but the custom ones.
+    program: blake3::Hash,
     /// Bytes of wasm, as the author built it.
     pub(super) size: usize,
     pub(super) metadata: Metadata,
@@ -188,7 +190,12 @@ impl Module {
         self.compiled.hash
     }
 
-    /// How many bytes those are.
+    /// Whether both have the same code and data, and differ at most in custom sections.
+    pub fn has_program_of(&self, other: &Self) -> bool {
+        self.compiled.program == other.compiled.program
+    }
+
+    /// How many bytes it was loaded from.
     pub fn size(&self) -> usize {
         self.compiled.size
     }
@@ -429,6 +436,7 @@ impl Compiled {
         Ok(Self {
             lacks_invariant: has_section(wasm, "balsa.no_invariant"),
             hash,
+            program: hash_program(wasm),
             size,
             declaration: metadata.declared().and_then(Result::ok),
             needs: Needs::of(wasm, &metadata, &imports),
@@ -608,6 +616,15 @@ fn compile(engine: &wasmtime::Engine, wasm: &[u8]) -> Result<wasmtime::Module, R
             Err(error) => Rejection::Module(format!("the module does not compile: {error:#}")),
         }
     })
+}
+
+fn hash_program(wasm: &[u8]) -> blake3::Hash {
+    let mut hasher = blake3::Hasher::new();
+    let sections = wasmparser::Parser::new(0).parse_all(wasm).flatten();
+    for (id, range) in sections.filter_map(|it| it.as_section()).filter(|(id, _)| *id != 0) {
+        hasher.update(&[id]).update(&range.len().to_le_bytes()).update(&wasm[range]);
+    }
+    hasher.finalize()
 }
 
 fn has_section(wasm: &[u8], name: &str) -> bool {

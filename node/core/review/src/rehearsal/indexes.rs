@@ -37,6 +37,11 @@ pub(super) fn converted_maps<'a>(
     })
 }
 
+/// The indexes and copies, whose rows a function of the module derives from those of a map.
+pub(super) fn derived(module: &Module) -> impl Iterator<Item = &Collection> {
+    declared(module).filter(|it| it.kind() == abi::Kind::Index || !it.copy_of.is_empty())
+}
+
 pub(super) fn indexes(module: &Module) -> impl Iterator<Item = &Collection> {
     declared(module).filter(|collection| collection.kind() == abi::Kind::Index)
 }

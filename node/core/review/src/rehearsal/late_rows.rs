@@ -9,12 +9,13 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use balsa_engine::state_machine::{Fork, View, WrittenKeys, sdk_rows};
+use balsa_engine::state_machine::{Fork, Reader, WrittenKeys, sdk_rows};
 use balsa_engine::storage::keys;
 use balsa_engine::wasm::{HostFault, Module};
 use balsa_sdk::abi::{self, Collection, Phase, Work};
 
-use super::indexes::{compared_indexes, converted_maps, indexes};
+use super::indexes::{compared_indexes, converted_maps, derived, indexes};
+use super::late_entries::LateEntries;
 use super::work::{STEP_ROWS, describe_failure, failure_of};
 use super::{Rehearsed, Unfinished, declared, stored_prefix};
 use crate::{Candidate, Review, Stage, Urgency, Watcher};
@@ -27,6 +28,7 @@ const COPIED_ROWS: usize = 256;
 pub struct LateRows {
     fork: Fork,
     written: WrittenKeys,
+    entries: LateEntries,
     /// The indexes that are complete on the copy, and the converted maps that none of those reads.
     watched: Vec<Collection>,
     /// A late row of these maps would first need the migrations.
@@ -35,22 +37,44 @@ pub struct LateRows {
     is_thorough: bool,
 }
 
-/// The stored keys that matter to the indexes and conversions of `module` begin with these.
-pub(crate) fn watched_prefixes(view: &View, module: &Module) -> Vec<Vec<u8>> {
-    let names = compared_indexes(view, module).flat_map(|index| [&index.name, &index.map]);
-    let names = names.chain(converted_maps(view, module).map(|map| &map.name));
-    names.map(|name| stored_prefix(module.name(), name)).collect()
+/// The keys that clients write from now on. A set that overflows leaves its collections unchecked,
+/// so a busy map with a plain index does not share one with the unique indexes.
+#[derive(Debug)]
+pub(crate) struct LateKeys {
+    /// Of the converted maps, and of the compared indexes with their maps.
+    compared: WrittenKeys,
+    /// Of all maps with an index or a copy.
+    sources: WrittenKeys,
+}
+
+impl LateKeys {
+    /// `None` if no key matters to the indexes, copies and conversions of `module`.
+    pub(crate) fn watch(real: &Reader, module: &Module) -> Option<Self> {
+        let view = real.view();
+        let prefix = |name: &str| stored_prefix(module.name(), name);
+        let names = compared_indexes(&view, module).flat_map(|index| [&index.name, &index.map]);
+        let names = names.chain(converted_maps(&view, module).map(|map| &map.name));
+        let compared: Vec<_> = names.map(|name| prefix(name)).collect();
+        let sources: Vec<_> = derived(module).map(|it| prefix(it.source())).collect();
+
+        (!compared.is_empty() || !sources.is_empty()).then(|| Self {
+            compared: real.watch_writes(compared),
+            sources: real.watch_writes(sources),
+        })
+    }
 }
 
 impl LateRows {
     pub(crate) fn new(
         candidate: &Candidate,
         rehearsed: Rehearsed,
-        written: WrittenKeys,
+        keys: LateKeys,
         review: &Review,
     ) -> Option<Self> {
+        let LateKeys { compared: written, sources } = keys;
+        let entries = LateEntries::new(&candidate.module, &rehearsed, sources, review);
         let Rehearsed { mut fork, migrated_maps, incomplete_indexes, converted, .. } = rehearsed;
-        // Each activation begins a copy anew, with its indexes.
+        // A copy begins anew with its indexes, unless `entries` finds it unchanged.
         let is_copy = |name: &str| {
             declared(&candidate.module).any(|map| map.name == name && !map.copy_of.is_empty())
         };
@@ -69,11 +93,16 @@ impl LateRows {
         if candidate.activate.limits.is_some_and(|limits| limits.max_bytes.is_some()) {
             fork.set_quota(u64::MAX);
         }
-        (!watched.is_empty()).then_some(Self { fork, written, watched, migrated_maps, is_thorough })
+        let late = Self { fork, written, entries, watched, migrated_maps, is_thorough };
+        (!late.is_over()).then_some(late)
     }
 
     /// Checks the rows that were written since the last call, and adds the result to `review`.
     pub fn check(&mut self, review: &mut Review, watcher: &Watcher) {
+        self.entries.check(&mut self.fork, review, watcher);
+        if self.watched.is_empty() {
+            return;
+        }
         if let Err(Unfinished(why)) = self.try_check(review, watcher) {
             for collection in std::mem::take(&mut self.watched) {
                 if collection.unique {
@@ -86,7 +115,7 @@ impl LateRows {
 
     /// Whether no collection is left whose late rows can be checked.
     pub fn is_over(&self) -> bool {
-        self.watched.is_empty()
+        self.watched.is_empty() && self.entries.is_over()
     }
 
     fn try_check(&mut self, review: &mut Review, watcher: &Watcher) -> Result<(), Unfinished> {

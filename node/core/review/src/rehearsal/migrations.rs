@@ -10,7 +10,7 @@ use balsa_engine::state_machine::Fork;
 use balsa_engine::wasm::HostFault;
 use balsa_protocol::command::activation::Outcome as Recorded;
 
-use super::indexes::indexes;
+use super::indexes::derived;
 use super::pause::Pause;
 use super::{Rehearsal, Unfinished, stored_prefix};
 use crate::replay::{has_succeeded, outcome};
@@ -131,14 +131,14 @@ impl Rehearsal<'_> {
         self.copy.fork.view().is_backfilling(self.candidate.name())
     }
 
-    /// Notes which maps with an index or a conversion the last entry has written to.
+    /// Notes which maps with an index, a copy or a conversion the last entry has written to.
     fn note_migrated_maps(&mut self) {
-        let indexed = indexes(&self.candidate.module).map(|index| &index.map);
-        for map in indexed.chain(self.copy.converted.iter().map(|map| &map.name)) {
+        let sources = derived(&self.candidate.module).map(|it| it.source());
+        for map in sources.chain(self.copy.converted.iter().map(|map| map.name.as_str())) {
             let prefix = stored_prefix(self.candidate.name(), map);
             let first = self.copy.fork.written.range(prefix.clone()..).next();
             if first.is_some_and(|key| key.starts_with(&prefix)) {
-                self.copy.migrated_maps.insert(map.clone());
+                self.copy.migrated_maps.insert(map.into());
             }
         }
     }

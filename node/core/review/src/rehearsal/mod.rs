@@ -8,14 +8,18 @@
 //! | `pause` | how long those steps take |
 //! | `work` | conversions, copies and indexes, on every row |
 //! | `indexes` | which indexes are compared with their maps |
-//! | `late_rows` | the rows that clients write between the copy and the activation |
+//! | `unchanged`, `comparison` | which indexes and copies need no work, and how that is proved |
+//! | `late_rows`, `late_entries` | the rows that clients write between the copy and the activation |
 //! | `timers` | new timers that would start in only some clusters |
 
+mod comparison;
 mod indexes;
+mod late_entries;
 mod late_rows;
 mod migrations;
 mod pause;
 mod timers;
+mod unchanged;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,8 +35,9 @@ use balsa_sdk::abi::Collection;
 
 pub use self::indexes::compares_indexes;
 use self::indexes::converted_maps;
+pub(crate) use self::late_rows::LateKeys;
 pub use self::late_rows::LateRows;
-pub(crate) use self::late_rows::watched_prefixes;
+use self::unchanged::Predecessor;
 use crate::replay::is_about_versions;
 use crate::{Bounds, Candidate, Review, Stage, Urgency};
 
@@ -45,6 +50,8 @@ pub struct Figures {
     pub entries: u64,
     pub longest: Duration,
     pub total: Duration,
+    /// The rows that were read to find the indexes and copies that need no work.
+    pub compared_rows: u64,
     /// How many effects were asked for, by target. None is sent.
     pub effects: BTreeMap<String, usize>,
 }
@@ -64,6 +71,7 @@ pub(crate) struct Rehearsed {
     migrated_maps: BTreeSet<String>,
     /// The indexes that lack keys on the copy, or have duplicates.
     incomplete_indexes: BTreeSet<String>,
+    predecessor: Option<Predecessor>,
 }
 
 /// A rehearsal under way.
@@ -124,6 +132,7 @@ impl<'a> Rehearsal<'a> {
         let copy = Rehearsed {
             fork,
             converted: converted_maps(&start, module).cloned().collect(),
+            predecessor: Predecessor::of(&start, module.name())?,
             start: Some(start),
             has_changed_rows: false,
             has_objection: false,

@@ -34,11 +34,21 @@ impl Rehearsal<'_> {
 
         let mut all = self.pending_work()?;
         // A conversion that fails would also stop the indexes of its map.
-        all.sort_by_key(|(_, work)| work.phase() != Phase::Rewrite);
+        // Unique indexes are next, because a hotfix may not have time for all.
+        all.sort_by_key(|(name, work)| {
+            (work.phase() != Phase::Rewrite, !self.is_unique(collection_of(name)))
+        });
         let grows = all.iter().find(|(_, work)| !work.is_check && work.phase() != Phase::Delete);
         let grows = grows.map(|(name, _)| name.clone());
         for (name, work) in all {
+            self.keep_if_unchanged(&name, collection_of(&name), &work)?;
             self.finish_one(&name, &work)?;
+
+            // A check follows a build that other code has begun.
+            let check_name = [&name, abi::CHECK].concat();
+            if let Some(check) = self.work(&check_name)? {
+                self.finish_one(&check_name, &check)?;
+            }
         }
 
         let Some(max_bytes) = quota else { return Ok(()) };
@@ -130,6 +140,7 @@ impl Rehearsal<'_> {
         let has_repaired = work.repaired > 0;
         match work.phase() {
             _ if FailPoint::UncomparedIndex.is_on() => false,
+            _ if self.review.kept_work.iter().any(|kept| kept == collection) => false,
             // The function of the index may fail for a row, and a unique index needs all keys.
             Phase::Fill => {
                 is_thorough

@@ -10,6 +10,7 @@ mod invariants;
 mod lacks;
 mod migrations;
 mod remembered;
+mod unchanged;
 mod work;
 
 use std::ops::{Deref, DerefMut};

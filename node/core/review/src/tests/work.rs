@@ -56,7 +56,7 @@ impl Real<'_> {
         ))
     }
 
-    fn seat(&mut self, number: u32, code: u32) {
+    pub(super) fn seat(&mut self, number: u32, code: u32) {
         let outcome = self.seats("Put", &Seat { number, code });
         assert!(matches!(outcome, Outcome::Ok(_)), "{outcome:?}");
     }
@@ -67,11 +67,13 @@ impl Real<'_> {
     }
 
     /// Logs the activation as a leader does after this review.
-    fn activate_after(&mut self, review: &Review, candidate: Candidate, wasm: &[u8]) {
+    pub(super) fn activate_after(&mut self, review: &Review, candidate: Candidate, wasm: &[u8]) {
         uploads(wasm).for_each(|part| drop(self.enter(part)));
         let activate = pb::Activate {
             changed_indexes: review.changed_indexes.clone(),
             unchanged_indexes: review.unchanged_indexes.clone(),
+            kept_work: review.kept_work.clone(),
+            outdated_builds: review.outdated_builds.clone(),
             ..candidate.activate
         };
         assert!(matches!(self.enter(Kind::Activate(activate)), Outcome::Ok(_)));

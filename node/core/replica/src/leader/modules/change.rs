@@ -478,6 +478,8 @@ impl Change {
             checked: Some(checked),
             changed_indexes: review.changed_indexes.clone(),
             unchanged_indexes: review.unchanged_indexes.clone(),
+            kept_work: review.kept_work.clone(),
+            outdated_builds: review.outdated_builds.clone(),
             pause_ms: review.pause_ms,
             trial,
             ..candidate.activate.clone()
