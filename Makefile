@@ -24,7 +24,7 @@ simulate:   ## Simulate clusters under faults (docs/internals/testing.md#the-sim
 
 ## Measure (docs/internals/testing.md#benchmarks)
 bench:      ## Compare Balsa with etcd and PostgreSQL on this machine (three hours)
-bench-%:    ## Or one of cold, fuzz, history, live, migrate, review, swap, tables, trial, typescript
+bench-%:    ## Or cold, fuzz, history, live, migrate, release, review, swap, tables, trial, typescript
 soak:       ## Look for leaks and losses in three nodes under load and kills (two hours)
 
 ## Release (docs/internals/releasing.md)

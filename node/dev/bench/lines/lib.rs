@@ -1,5 +1,5 @@
-//! Order lines. `bench-migrate` puts this file into a new project, with one of the other files as
-//! `schema.rs`.
+//! Order lines. `bench-migrate` and `bench-release` put this file into a new project, with one of
+//! the other files as `schema.rs`.
 
 use balsa_sdk::{Context, Limits, Status, View};
 use proto::lines::v1::{Done, Line, Lines, LinesServer, Page, Range, Sale, Sums};

@@ -24,6 +24,7 @@ SOURCES = Path(__file__).resolve().parents[2] / "lines"
 # The version of the module with each schema in SOURCES.
 VERSIONS = {
     "first": "0.1.0",
+    "indexed": "0.1.0",
     "each-row": "0.2.0",
     "versioned": "0.2.0",
     "copy": "0.2.0",
