@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use balsa_consensus::meta;
-use balsa_engine::inspect::KEEP_THE_NAME;
 use balsa_engine::wasm::{Inspection, binary, embedded};
+use balsa_review::compare::KEEP_THE_NAME;
 use balsa_server::config::{self, Config, Effect, Node, Source};
 use balsa_server::files::{self, download};
 use serde_json::json;

@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use balsa_client::Client;
 use balsa_client::endpoint::DEV_DIRECTORY;
-use balsa_engine::inspect::{self, Change, Kind};
 use balsa_engine::wasm::Inspection;
 use balsa_project::build::Build;
 use balsa_project::inputs::Inputs;
@@ -25,6 +24,7 @@ use balsa_protocol::Stage;
 use balsa_protocol::admin::{ModulePushRequest, StageKind};
 use balsa_protocol::command::Activation;
 use balsa_protocol::command::activation::Outcome;
+use balsa_review::compare::{self, Change, Kind};
 use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -228,7 +228,7 @@ async fn update(
         // Also without the state, since that of a cluster has other rows.
         let engine = engine_in(Some(project.join(DEV_DIRECTORY).join(COMPILED)))?;
         let (old, new) = (older(&engine, active)?, load(&engine, "the module", &wasm)?);
-        let verdict = inspect::compare(&Change::between(&old, &new))?;
+        let verdict = compare::compare(&Change::between(&old, &new))?;
         for objection in &verdict.objections {
             let lead = match objection.kind {
                 Kind::Client => "clients would notice",

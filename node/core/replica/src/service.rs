@@ -10,7 +10,6 @@ use std::time::Instant;
 
 pub use balsa_consensus::error::{Result, ServiceError};
 use balsa_engine::command::Executed;
-pub use balsa_engine::inspect::why_refused;
 use balsa_engine::policy::{Caller, Policy};
 use balsa_engine::state_machine::Registry;
 use balsa_engine::wasm::HostFault;
@@ -18,6 +17,7 @@ use balsa_protocol::live::Update;
 use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::operate_response::Done;
 use balsa_protocol::{admin, command};
+pub use balsa_review::compare::why_refused;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;

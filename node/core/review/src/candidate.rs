@@ -4,11 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use balsa_engine::inspect::{Allowed, Change};
 use balsa_engine::state_machine::{ScratchFiles, View};
 use balsa_engine::wasm::Module;
 use balsa_protocol::command as pb;
 use balsa_protocol::limits::MEMORY_BYTES_MAX;
+
+use crate::compare::{Allowed, Change};
 
 /// An invariant's memory on a node, beside the node's own.
 const INVARIANT_MEMORY_BYTES: u64 = 128 * 1024 * 1024;

@@ -9,9 +9,10 @@ use serde_json::{Value, json};
 
 use balsa_engine::command::Outcome;
 use balsa_engine::inspect::collections::kind;
-use balsa_engine::inspect::{self, Change};
 use balsa_engine::state_machine::{ActiveModule, CheckBounds, View};
 use balsa_engine::wasm::{HostFault, MethodKind, Module};
+
+use crate::compare::{self, Change};
 
 /// Puts a failure into words, with the detail of a trap or a refusal. `None` for a success.
 pub type Describe = fn(&Outcome, Option<&str>) -> Option<String>;
@@ -130,8 +131,8 @@ fn unfit_callee(rule: &Module, view: &View) -> Result<Option<String>, HostFault>
         rule.needs().calls.contains_key(path)
             && served.is_some_and(|(.., method)| method.kind != MethodKind::Command)
     };
-    let objections = inspect::compare(&change)?.objections.into_iter();
-    let mut about_calls = objections.filter(|it| it.kind == inspect::Kind::Call);
+    let objections = compare::compare(&change)?.objections.into_iter();
+    let mut about_calls = objections.filter(|it| it.kind == compare::Kind::Call);
     Ok(about_calls.find(|it| is_queried(&format!("/{}", it.place))).map(|it| it.text))
 }
 
@@ -171,7 +172,7 @@ pub(crate) fn sees_all_rows(rule: &Module, writer: &Module) -> Result<bool, Host
 }
 
 fn misread(rule: &Module, writer: &Module) -> Result<Option<String>, HostFault> {
-    let mut objections = inspect::compare(&Change::between(writer, rule))?.objections.into_iter();
-    let about_meaning = [inspect::Kind::Misread, inspect::Kind::Converted];
+    let mut objections = compare::compare(&Change::between(writer, rule))?.objections.into_iter();
+    let about_meaning = [compare::Kind::Misread, compare::Kind::Converted];
     Ok(objections.find(|it| about_meaning.contains(&it.kind)).map(|it| it.text))
 }

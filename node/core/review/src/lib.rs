@@ -16,6 +16,7 @@
 //! | `evidence` | the state, the entries after it, and remembered calls |
 //! | `sample`, `rewind` | how a node remembers calls, and the rows that commands have changed |
 //! | `steps` | the order of the steps |
+//! | `compare` | the comparison with the active version, which commands and tools use too |
 //! | `rehearsal` | migrations and background work |
 //! | `trial` | calls, timers and the invariant |
 //! | `score` | what those have counted and found |
@@ -27,6 +28,7 @@
 //! blocks, and needs a thread that [can run modules](balsa_engine::wasm::on_a_deep_stack).
 
 mod candidate;
+pub mod compare;
 mod earlier;
 mod evidence;
 pub mod invariant;

@@ -1,12 +1,12 @@
 //! The result of a review: objections, warnings, and what was not checked.
 
-use balsa_engine::inspect::{Allowed, Kind, Objection, add_warning};
 use balsa_protocol::admin::TrialDetail;
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::command::{self as pb, TrialVerdict};
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::peer::operate_response::Done;
 
+use crate::compare::{Allowed, Kind, Objection, add_warning};
 use crate::invariant::InvariantCheck;
 use crate::score::{Score, shortened};
 use crate::{Candidate, Figures, Urgency, words};

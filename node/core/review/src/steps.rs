@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use balsa_engine::inspect::{self, Objection};
 use balsa_engine::state_machine::View;
 use balsa_engine::wasm::{HostFault, Module};
 use balsa_protocol::command as pb;
 
+use crate::compare::{self, Objection};
 use crate::rehearsal::Rehearsal;
 use crate::trial::{ActiveResponses, Trial};
 use crate::{Bounds, Candidate, Evidence, LateRows, Review, Urgency, earlier};
@@ -34,7 +34,7 @@ impl Review {
         view: Option<&View>,
     ) -> Result<Self, HostFault> {
         let change = candidate.change(old, view);
-        let compared = inspect::compare(&change)?;
+        let compared = compare::compare(&change)?;
         let why = compared.refusal(&change).unwrap_or_default();
 
         let mut review = Self::new(candidate);

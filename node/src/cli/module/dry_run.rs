@@ -9,12 +9,12 @@ use std::path::PathBuf;
 
 use balsa_archive::store::Place;
 use balsa_archive::{Point, Replay, Scratch};
-use balsa_engine::inspect::predecessors;
 use balsa_engine::state_machine::{StateMachine, View};
 use balsa_engine::wasm::{Engine, Module};
 use balsa_history::{Differences, InvariantCheck, StateCopy, changed_rows, judge};
 use balsa_host::Code;
 use balsa_protocol::ids::ModuleHash;
+use balsa_review::compare::predecessors;
 use balsa_review::{Bounds, Candidate, Evidence, Review};
 
 use self::report::Report;

@@ -1,10 +1,10 @@
 //! The review of a version on the command line: the flags that accept its objections, and its output.
 
 use balsa_client::ModuleVerdict;
-use balsa_engine::inspect::Allowed;
 use balsa_history::refused;
 use balsa_protocol::admin::{ModulePushRequest, ModuleTrialResponse, Objection};
 use balsa_protocol::command::activation::Outcome;
+use balsa_review::compare::Allowed;
 use balsa_review::{Candidate, Review};
 use serde_json::{Value, json};
 

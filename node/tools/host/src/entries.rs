@@ -1,7 +1,6 @@
 //! The entries that a leader would log, and what their replies mean. Dry runs use this too.
 
 use balsa_engine::command::{APPLY_VERSION, Outcome, Reply};
-use balsa_engine::inspect::{add_warnings, why_refused};
 use balsa_engine::state_machine::{StateMachine, View};
 use balsa_engine::wasm::{HostFault, Module};
 use balsa_protocol::command::activation::Outcome as Recorded;
@@ -9,6 +8,7 @@ use balsa_protocol::command::command::Kind;
 use balsa_protocol::raft::{Entry, entry::Payload};
 use balsa_protocol::{code_name, command as pb};
 use balsa_review::Candidate;
+use balsa_review::compare::{add_warnings, why_refused};
 use bytes::Bytes;
 use prost::Message;
 

@@ -1,10 +1,10 @@
 //! Activations and rollbacks, with a leader's guards.
 
-use balsa_engine::inspect::{Allowed, Change, compare};
 use balsa_engine::state_machine::upload_parts;
 use balsa_engine::wasm::{HostFault, Module};
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::ids::ModuleHash;
+use balsa_review::compare::{Allowed, Change, compare};
 use balsa_review::{Bounds, Candidate, Evidence, Review, Urgency, compares_indexes};
 
 use crate::{Activation, Code, Error, Host, entries, lines, target};

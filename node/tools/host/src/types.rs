@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use balsa_engine::command::Outcome;
-use balsa_engine::inspect::Allowed;
 use balsa_engine::wasm::{Engine, HostFault, Module, Rejection};
 use balsa_protocol::command as pb;
+use balsa_review::compare::Allowed;
 use bytes::Bytes;
 
 /// Why the host has not done what it was asked. What a module answers is no error.

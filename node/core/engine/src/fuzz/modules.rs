@@ -1,14 +1,11 @@
 //! Anything as a module.
 
-use std::sync::LazyLock;
-
 use proptest::prelude::*;
 use prost::Message;
 use wasm_encoder::Section;
 use wasmparser::{Parser, Payload};
 
-use super::{KVSTORE, Mutation, TINY, config, generate, load, mutated, mutations, run, take_over};
-use crate::inspect::{Change, clients, compare};
+use super::{KVSTORE, Mutation, TINY, config, generate, mutated, mutations, run, take_over};
 use crate::testing::{MethodRow, ModuleSection, append_section, engine};
 use crate::wasm::{METADATA_SECTION, Module};
 
@@ -20,18 +17,7 @@ fn survive(wasm: &[u8]) -> bool {
     }
     take_over(&module, None);
     take_over(&module, Some("1.0.0"));
-    describe(&module);
     true
-}
-
-/// What becomes of descriptors: compared, listed, served by reflection.
-fn describe(module: &Module) {
-    static OTHERS: LazyLock<[Module; 2]> = LazyLock::new(|| [load(KVSTORE), load(TINY)]);
-    for other in OTHERS.iter().chain([module]) {
-        compare(&Change::between(module, other)).unwrap();
-        compare(&Change::between(other, module)).unwrap();
-    }
-    assert!(clients::differences(module, module).is_empty());
 }
 
 /// A module's own bytes, and what its metadata section holds.

@@ -1,5 +1,4 @@
-//! How collections are stored, and counts of the rows that an objection is about. A module can have
-//! stored anything in them.
+//! How collections are stored. A module can have stored anything in them.
 
 use std::ops::ControlFlow;
 
@@ -8,29 +7,18 @@ use balsa_sdk::{Item, VERSION_FIELD};
 use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
-use prost_reflect::{Kind, MessageDescriptor};
 
-use super::messages::Number;
 use crate::state_machine::View;
 use crate::storage::keys::{self, Key};
 use crate::wasm::HostFault;
 
-/// Of nested messages, as in the decoder of modules.
-const DEPTH_MAX: usize = 100;
-
 /// The state of one module.
-#[derive(Clone, Copy)]
-pub(super) struct Rows<'a> {
-    pub(super) view: &'a View,
-    pub(super) module: &'a str,
-}
-
-/// Counts of the values of a collection.
-pub(super) struct Census {
-    pub(super) rows: u64,
-    /// For each field or enum value that was asked for.
-    pub(super) having: Vec<u64>,
-    pub(super) unreadable: u64,
+#[derive(Debug, Clone, Copy)]
+pub struct Rows<'a> {
+    /// The state of all modules.
+    pub view: &'a View,
+    /// The module's name.
+    pub module: &'a str,
 }
 
 /// A row of `Versions`.
@@ -45,61 +33,32 @@ pub struct Version {
 }
 
 impl Rows<'_> {
-    pub(super) fn record(self) -> Result<Option<Record>, HostFault> {
+    /// What the SDK has recorded about the last activation.
+    pub fn record(self) -> Result<Option<Record>, HostFault> {
         let key = record_key();
         let row = self.view.state().get(&Key::State { module: self.module, key: &key }.encode())?;
         Ok(row.and_then(|row| Record::decode(&*row).ok()))
     }
 
     /// The background work on a collection, until it is done.
-    pub(super) fn work(self, name: &str) -> Result<Option<abi::Work>, HostFault> {
+    pub fn work(self, name: &str) -> Result<Option<abi::Work>, HostFault> {
         let key = balsa_sdk::Map::<String, abi::Work>::new(abi::WORK).stored_key(name);
         let row = self.view.state().get(&Key::State { module: self.module, key: &key }.encode())?;
         Ok(row.and_then(|row| abi::Work::decode(&*row).ok()))
     }
 
-    pub(super) fn count(self, of: &Collection) -> Result<u64, HostFault> {
+    /// Counts the rows of a collection.
+    pub fn count(self, of: &Collection) -> Result<u64, HostFault> {
         self.each(&prefix(of), |_, _| ())
     }
 
     /// Counts the entries of a schedule that wait for a retry. They are not among its rows.
-    pub(super) fn retries(self, schedule: &str) -> Result<u64, HostFault> {
+    pub fn retries(self, schedule: &str) -> Result<u64, HostFault> {
         self.each(&retries_prefix(schedule), |_, _| ())
     }
 
-    /// Counts the values of type `message` that have each of `numbers`, at any depth.
-    pub(super) fn census(
-        self,
-        of: &Collection,
-        message: &MessageDescriptor,
-        numbers: &[Option<&Number>],
-    ) -> Result<Census, HostFault> {
-        let mut census = Census { rows: 0, having: vec![0; numbers.len()], unreadable: 0 };
-        self.each_value(of, |value| {
-            let mut has = vec![false; numbers.len()];
-            let mut note = |of: &str, number: i64| {
-                for (has, wanted) in has.iter_mut().zip(numbers) {
-                    *has |= wanted.is_some_and(|it| it.number == number && it.of == of);
-                }
-            };
-            // In a value of another version, the same number can be another field, unless the
-            // collection keeps its type.
-            let read = value.and_then(|value| {
-                let (version, _) = split_version(value)?;
-                match of.keeps_type || version == u64::from(of.version) {
-                    true => walk(value, message, DEPTH_MAX, &mut note),
-                    false => Some(()),
-                }
-            });
-            census.rows += 1;
-            census.unreadable += u64::from(read.is_none());
-            census.having.iter_mut().zip(has).for_each(|(count, has)| *count += u64::from(has));
-        })?;
-        Ok(census)
-    }
-
     /// Visits the values of a collection; `None` for a row that does not decode.
-    fn each_value(
+    pub fn each_value(
         self,
         of: &Collection,
         mut visit: impl FnMut(Option<&[u8]>),
@@ -125,7 +84,7 @@ impl Rows<'_> {
     }
 
     /// Visits the rows with a prefix, by the rest of their keys. Returns how many there are.
-    pub(super) fn each(
+    pub fn each(
         self,
         prefix: &[u8],
         mut visit: impl FnMut(&[u8], &[u8]),
@@ -140,7 +99,8 @@ impl Rows<'_> {
     }
 }
 
-pub(super) fn record_key() -> Vec<u8> {
+/// The key of [`Rows::record`].
+pub fn record_key() -> Vec<u8> {
     Item::<Record>::new(abi::RECORD).stored_key()
 }
 
@@ -161,35 +121,4 @@ pub fn split_version(value: &[u8]) -> Option<(u64, &[u8])> {
         Ok((VERSION_FIELD, WireType::Varint)) => Some((decode_varint(&mut rest).ok()?, rest)),
         _ => Some((0, value)),
     }
-}
-
-/// Notes the type and number of each field and enum value. `None`: it is malformed, or has a group.
-fn walk(
-    mut bytes: &[u8],
-    message: &MessageDescriptor,
-    depth: usize,
-    note: &mut dyn FnMut(&str, i64),
-) -> Option<()> {
-    while !bytes.is_empty() {
-        let (number, wire) = decode_key(&mut bytes).ok()?;
-        note(message.full_name(), number.into());
-        let length = match wire {
-            WireType::Varint => bytes.iter().position(|byte| *byte < 0x80)? + 1,
-            WireType::ThirtyTwoBit => 4,
-            WireType::SixtyFourBit => 8,
-            WireType::LengthDelimited => decode_varint(&mut bytes).ok()?.try_into().ok()?,
-            WireType::StartGroup | WireType::EndGroup => return None,
-        };
-        let mut content = bytes.split_off(..length)?;
-        match message.get_field(number).map(|field| field.kind()) {
-            Some(Kind::Message(nested)) => walk(content, &nested, depth.checked_sub(1)?, note)?,
-            Some(Kind::Enum(of)) => {
-                while !content.is_empty() {
-                    note(of.full_name(), decode_varint(&mut content).ok()?.cast_signed());
-                }
-            }
-            _ => {}
-        }
-    }
-    Some(())
 }

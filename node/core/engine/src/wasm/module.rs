@@ -247,7 +247,7 @@ impl Module {
     }
 
     /// Whether other modules may run several of its commands at one log index.
-    pub(crate) fn shares_index(&self) -> bool {
+    pub fn shares_index(&self) -> bool {
         self.compiled.metadata.shares_index
     }
 
@@ -374,7 +374,7 @@ impl Module {
     }
 
     /// Whether the node lets the clients of `method` wait after it has run.
-    pub(crate) fn lets_wait(&self, method: &Method) -> bool {
+    pub fn lets_wait(&self, method: &Method) -> bool {
         self.compiled.waits[method.index as usize]
     }
 

@@ -268,7 +268,7 @@ fn mismatch<T>(path: &str, why: &str) -> Result<T, Rejection> {
 }
 
 /// Whether a method is a query by its `.proto`.
-pub(crate) fn reads_only(method: &MethodDescriptor) -> bool {
+pub fn reads_only(method: &MethodDescriptor) -> bool {
     let options = method.method_descriptor_proto().options.as_ref();
     options.is_some_and(|options| options.idempotency_level() == IdempotencyLevel::NoSideEffects)
 }

@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use balsa_engine::inspect;
 use balsa_engine::policy::Caller;
 use balsa_engine::state_machine::{StateMachine, View};
 use balsa_engine::storage::Txn;
 use balsa_engine::wasm::{MethodKind, Module};
 use balsa_protocol::command::Call;
+use balsa_review::compare;
 use balsa_review::{Rewind, Rewinds, Sample, is_login};
 use parking_lot::Mutex;
 
@@ -103,7 +103,7 @@ fn methods_that_reach<'a>(view: &'a View, module: &'a str) -> BTreeSet<&'a str> 
             continue;
         };
         methods.extend(active.module.methods().iter().map(|method| method.path.as_str()));
-        open.extend(inspect::callers(view, &active.module));
+        open.extend(compare::callers(view, &active.module));
     }
     methods
 }

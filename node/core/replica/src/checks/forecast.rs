@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use balsa_engine::inspect::{self, Allowed};
 use balsa_engine::state_machine::View;
 use balsa_engine::wasm::{Engine, Module};
 use balsa_protocol::Stage;
 use balsa_protocol::admin::ModulePushRequest;
 use balsa_protocol::peer::operate_response::Done;
+use balsa_review::compare::{self, Allowed};
 use balsa_review::{Candidate, Review, Urgency};
 use tokio::sync::mpsc;
 
@@ -71,7 +71,7 @@ impl Checks {
     ) -> Result<Review> {
         let Candidate { module, allowed, .. } = &**candidate;
         let stopped =
-            inspect::predecessors(view, module.name(), module, &self.removed(view)?, allowed);
+            compare::predecessors(view, module.name(), module, &self.removed(view)?, allowed);
         let view = view.after_stopping(&stopped);
 
         let mut review = self.compare(candidate, &view).await?;

@@ -16,11 +16,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use balsa_engine::inspect;
 use balsa_engine::state_machine::View;
 use balsa_engine::wasm::{Engine, HostFault, Module};
 use balsa_protocol::peer::PreflightRequest;
 use balsa_protocol::peer::preflight_response::Verdict;
+use balsa_review::compare;
 use balsa_review::{Candidate, Review};
 use tokio::sync::Semaphore;
 
@@ -125,9 +125,9 @@ pub(crate) async fn blocking<T: Send + 'static>(
     Ok(checked.map_err(|panic| HostFault(panic.to_string()))??)
 }
 
-/// See [`inspect::foresee_repetition`].
+/// See [`compare::foresee_repetition`].
 pub(crate) async fn foresee_repetition(module: &Module, view: &View) -> Result<Option<String>> {
     let module = module.clone();
     let view = view.clone();
-    blocking(move || inspect::foresee_repetition(&view, &module)).await
+    blocking(move || compare::foresee_repetition(&view, &module)).await
 }

@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
-use balsa_engine::inspect::{Kind, Objection};
 use balsa_engine::wasm::Module;
+
+use crate::compare::{Kind, Objection};
 
 /// A longer pause is an objection. Clients that retry for 30 s have time to spare.
 const PAUSE_MAX: Duration = Duration::from_secs(10);

@@ -1,12 +1,12 @@
 //! Code that has failed on a call stays rejected.
 
-use balsa_engine::inspect::Allowed;
 use balsa_engine::testing::engine;
 use balsa_engine::wasm::Module;
 use balsa_protocol::command::{self as pb, command::Kind};
 
 use super::invariants::{SETS_X, checked};
 use super::{PUT, Pot, Real, TRAPS, with_pot};
+use crate::compare::Allowed;
 use crate::{Candidate, Review, Urgency};
 
 impl Real<'_> {

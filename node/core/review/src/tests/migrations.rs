@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use balsa_engine::command::Outcome;
-use balsa_engine::inspect::Kind::{Invalid, Pause};
 use balsa_engine::state_machine::{Fork, View};
 use balsa_engine::testing::harness::{alarm, checkpoint, fingerprint, outcome, tape_call};
 use balsa_engine::testing::shop::{MAIL, SHOP, request, to_mail};
@@ -16,6 +15,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::{Real, with_module, with_shop};
+use crate::compare::Kind::{Invalid, Pause};
 use crate::{Review, Urgency};
 
 fn with_alarm() -> Tape<'static> {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use balsa_engine::command::{Outcome, Refusal};
-use balsa_engine::inspect::Allowed;
 use balsa_engine::testing::harness::{alarm, call};
 use balsa_engine::testing::{module_wasm, uploads};
 use balsa_protocol::command::TrialFindingKind::BackgroundWork;
@@ -11,6 +10,7 @@ use balsa_protocol::command::{self as pb, TrialVerdict, command::Kind};
 use prost::Message;
 
 use super::{Begun, Real, Report, rebuilt, with_module};
+use crate::compare::Allowed;
 use crate::{Candidate, Review, Stage, Urgency, Watcher};
 
 pub(super) const DECLARED: &str = "balsa-sdk-declared";

@@ -3,8 +3,8 @@
 use std::io::BufRead;
 use std::sync::Arc;
 
-use balsa_engine::inspect::Allowed;
 use balsa_protocol::command as pb;
+use balsa_review::compare::Allowed;
 use bytes::Bytes;
 use serde_json::Value;
 

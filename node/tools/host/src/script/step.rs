@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use balsa_engine::inspect::Allowed;
 use balsa_engine::state_machine::Fate;
 use balsa_protocol::command as pb;
+use balsa_review::compare::Allowed;
 
 use super::finding::{self, Finding, check};
 use crate::{Activation, Answer, Call, Called, Code, Error, Host, Outcome, Run};

@@ -1,8 +1,8 @@
 //! Activations, rollbacks and invariants.
 
 use balsa_engine::command::Refusal;
-use balsa_engine::inspect::Allowed;
 use balsa_engine::testing::{Tape, almanac};
+use balsa_review::compare::Allowed;
 
 use super::*;
 

@@ -27,22 +27,6 @@ impl Replica {
         let request = Bytes::from_static(b"\x0a\x01a");
         self.machine.reader().view().query("/tape.v1.Tape/Get", "", request, None).unwrap().outcome
     }
-
-    /// What the leader would object to this version, unless breaking changes are allowed.
-    fn objection(&self, tape: &Tape<'_>) -> String {
-        self.refusal(&tape.wasm()).unwrap()
-    }
-}
-
-#[test]
-fn a_module_that_was_active_before_is_not_compared_with_its_successor() {
-    on_a_wasm_thread(|| {
-        let mut replica = Replica::new();
-        replica.install(&Tape { service: "Disc", ..with_alarm() });
-        assert_eq!(replica.refusal(&with_alarm().wasm()), None);
-        let new = Tape { version: "0.2.0", ..with_alarm() };
-        assert!(replica.objection(&new).contains("would break clients"));
-    });
 }
 
 #[test]
@@ -110,16 +94,12 @@ fn another_version_begins_its_own_backfill_if_one_is_under_way() {
 }
 
 #[test]
-fn a_version_without_a_backfill_takes_over_only_if_that_is_allowed() {
+fn a_version_without_a_backfill_ends_the_one_that_is_under_way() {
     on_a_wasm_thread(|| {
         let mut replica = Replica::new();
         replica.set(NOW_MS + 5_000);
         replica.install(&converting());
-        let older = with_alarm();
-        assert!(replica.objection(&older).contains("runs on a migrated state"));
-        let other = Tape { version: "0.3.0", migrate: "ok", ..older };
-        assert!(replica.objection(&other).contains("0.2.0 is still converting its data"));
-        replica.install(&other);
+        replica.install(&Tape { version: "0.3.0", migrate: "ok", ..with_alarm() });
         assert!(matches!(replica.query(), Outcome::Ok(_)));
         assert_eq!(replica.due(), Some(NOW_MS + 5_000), "its alarm is set again");
     });

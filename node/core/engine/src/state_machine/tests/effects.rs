@@ -294,31 +294,3 @@ fn a_backlog_is_worked_off_without_stepping_over_deleted_rows() {
         assert_eq!((shop.counts(), shop.view().state().skipped()), ([0; 4], 0));
     });
 }
-
-#[test]
-fn a_version_needs_the_handlers_of_its_own_waiting_and_held_effects() {
-    with_shop(|shop| {
-        let mut other = Shop::new();
-        let versions = [&[][..], &["store"], &["again"], &[""]].map(|handlers| {
-            other.activate(SHOP, &courier::listing(SHOP, "0.2.0", handlers), None);
-            other.view().registry().get(SHOP).unwrap().module.clone()
-        });
-        let refused = |shop: &Shop| {
-            versions
-                .each_ref()
-                .map(|new| super::succession::refusal(&shop.view(), new, false).is_some())
-        };
-        shop.courier("bank", "0.1.0");
-        shop.send_from("bank", &effect(MAIL, "store"));
-        // It fills the first page.
-        shop.send_from(SHOP, &with_body(EFFECT_BODY_BYTES_MAX));
-        let failing = shop.send("error");
-        shop.answer(&[failing], Some(200));
-        assert_eq!(refused(shop), [false; 4]);
-        let row = shop.send("store");
-        assert_eq!(refused(shop), [false, false, true, true]);
-        shop.stop(SHOP);
-        shop.answer(&[row], Some(200));
-        assert_eq!((shop.counts(), refused(shop)), ([2, 1, 1, 0], [false, false, true, true]));
-    });
-}

@@ -1,4 +1,4 @@
-//! The code that is kept for a rollback, and when going back to it is safe.
+//! The code that is kept for a rollback.
 
 use balsa_protocol::command as pb;
 use balsa_protocol::command::command::Kind;
@@ -9,10 +9,9 @@ use super::super::StateMachine;
 use crate::command::Outcome;
 use crate::state_machine::versions::Feature;
 use crate::storage::keys::Key;
-use crate::testing::harness::{alarm, apply, command, open, outcome, transfer};
+use crate::testing::harness::{apply, command, open, outcome, transfer};
 use crate::testing::sim_disk::SimDisk;
-use crate::testing::{Tape, engine, on_a_wasm_thread, uploads};
-use crate::wasm::Module;
+use crate::testing::{Tape, on_a_wasm_thread, uploads};
 
 struct Log(StateMachine);
 
@@ -81,11 +80,6 @@ impl Log {
     fn previous(&self) -> String {
         self.0.reader().view().previous("tape").unwrap().map_or_else(|why| why, |it| it.version)
     }
-
-    fn objection(&self, tape: &Tape<'_>) -> Option<String> {
-        let previous = Module::load(&engine(), &tape.wasm()).unwrap();
-        super::succession::refusal(&self.0.reader().view(), &previous, true)
-    }
 }
 
 fn tapes() -> [Tape<'static>; 3] {
@@ -150,31 +144,5 @@ fn earlier_apply_versions_delete_the_code_that_they_replace() {
         let why = log.previous();
         assert!(why.starts_with("the code of tape 0.1.0 ("), "{why}");
         assert!(why.ends_with("an earlier release has replaced it; push its file"), "{why}");
-    });
-}
-
-#[test]
-fn without_declarations_only_a_version_that_has_not_migrated_goes_back() {
-    on_a_wasm_thread(|| {
-        let [one, two, _] = tapes();
-        let migrating = Tape { migrate: "ok", ..one };
-        for (old, new, is_safe) in [
-            (one, two, true),
-            (migrating, two, true),
-            (migrating, Tape { migrate: "ok", ..two }, false),
-            (one, Tape { migrate: "ok", ..two }, false),
-            (one, Tape { backfill: 1, ..two }, false),
-        ] {
-            let mut log = Log::new();
-            assert!(log.install("tape", &old) && log.install("tape", &new));
-            assert!(new.backfill == 0 || log.enter(alarm("tape")));
-            assert!(log.activate("tape", &new, Some(1 << 20)));
-            assert_eq!(log.objection(&old).is_none(), is_safe, "{new:?} after {old:?}");
-        }
-
-        // Its own backfill would not continue.
-        let (mut log, unfinished) = (Log::new(), Tape { backfill: 3, ..one });
-        assert!(log.install("tape", &unfinished) && log.install("tape", &two));
-        assert!(log.objection(&unfinished).is_some());
     });
 }

@@ -9,7 +9,6 @@ use super::fixture::{
     ASK, DO, bare, engine, file, function, load, metadata, refusal, with_body, with_items,
     with_metadata, with_section, without_metadata,
 };
-use crate::inspect::clients::differences;
 use crate::wasm::metadata::{Kind, Metadata, MethodEntry};
 use crate::wasm::{Engine, MethodKind, Module, Rejection};
 
@@ -44,20 +43,6 @@ fn metadata_and_methods_are_read() {
     );
     assert_eq!(module.method("/test.v1.Test/Other"), None);
     assert!(module.descriptors().get_message_by_name("test.v1.M").is_some());
-}
-
-#[test]
-fn two_modules_are_compared_by_what_their_clients_see() {
-    let old = load(&bare(MINIMAL));
-    let mut fewer = metadata();
-    fewer.methods.pop();
-    let mut file = file();
-    file.service[0].method.pop();
-    with_files(vec![file])(&mut fewer);
-    let new = load(&with_metadata(MINIMAL, &fewer));
-    let path = "test.v1.Test/Ask";
-    assert_eq!(differences(&old, &new), [(path.to_owned(), format!("{path} is removed"))]);
-    assert!(differences(&new, &old).is_empty() && differences(&old, &old).is_empty());
 }
 
 #[test]

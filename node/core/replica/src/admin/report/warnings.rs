@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use balsa_engine::clock::wall_clock_ms;
 use balsa_engine::command::{Refusal, TrapClass};
-use balsa_engine::inspect::unmet_needs;
 use balsa_engine::wasm::embedded;
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::ids::{NodeId, short};
 use balsa_protocol::{admin, command, peer};
+use balsa_review::compare::unmet_needs;
 use balsa_tls::Certificates;
 
 use crate::admin::Report;

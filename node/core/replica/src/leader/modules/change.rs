@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use balsa_engine::command::{Outcome, Refusal};
-use balsa_engine::inspect::{self, Allowed, add_warning, add_warnings};
 use balsa_engine::state_machine::{View, upload_parts};
 use balsa_engine::wasm::{Engine, Module};
 use balsa_protocol::admin::StageKind;
@@ -27,6 +26,7 @@ use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::limits::REASON_BYTES_MAX;
 use balsa_protocol::{Stage, admin, command as pb};
+use balsa_review::compare::{self, Allowed, add_warning, add_warnings};
 use balsa_review::{Candidate, Review, Urgency};
 use bytes::Bytes;
 
@@ -288,7 +288,7 @@ impl Change {
 
         let compared = self.compare(&candidate, &view).await?;
         if let Some(why) = compared.rejection() {
-            let is_call = |objection: &inspect::Objection| objection.kind == inspect::Kind::Call;
+            let is_call = |objection: &compare::Objection| objection.kind == compare::Kind::Call;
             if self.operator.is_none() && compared.objections().iter().all(is_call) {
                 return Err(self.await_other_modules(view, &why).await);
             }
@@ -367,10 +367,10 @@ impl Change {
     ) -> Result<pb::Activation, Undecided> {
         let view = self.modules.applied.view();
         let recount = move || {
-            let between = inspect::Change::between(&old, &candidate.module);
+            let between = compare::Change::between(&old, &candidate.module);
             let change =
-                inspect::Change { view: Some(&view), allowed: &candidate.allowed, ..between };
-            inspect::add_late_losses(&change, &mut recorded).map(|()| recorded)
+                compare::Change { view: Some(&view), allowed: &candidate.allowed, ..between };
+            compare::add_late_losses(&change, &mut recorded).map(|()| recorded)
         };
         Ok(blocking(recount).await?)
     }

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use balsa_engine::inspect::Services;
 use balsa_engine::state_machine::View;
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::{Stage, admin, command as pb};
+use balsa_review::compare::Services;
 use bytes::Bytes;
 use parking_lot::Mutex;
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use balsa_engine::command::Refusal;
-use balsa_engine::inspect;
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::{admin, command as pb};
+use balsa_review::compare;
 use bytes::Bytes;
 use prost::Message;
 
@@ -133,7 +133,7 @@ impl Modules {
                  first (without any [[module]], the built-in module is active)"
             )));
         }
-        let callers = view.registry().get(name).map(|it| inspect::callers(&view, &it.module));
+        let callers = view.registry().get(name).map(|it| compare::callers(&view, &it.module));
         if let Some(callers) = callers.filter(|callers| !callers.is_empty()) {
             return Err(ServiceError::Module(format!(
                 "module {name} is called by {}: first drop each caller, or push a version of it \

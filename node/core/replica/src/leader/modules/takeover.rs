@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use balsa_engine::inspect::{self, Services};
 use balsa_engine::state_machine::View;
 use balsa_engine::wasm::{Module, embedded};
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
@@ -17,6 +16,7 @@ use balsa_protocol::command::Decided;
 use balsa_protocol::command::command::Kind;
 use balsa_protocol::ids::ModuleHash;
 use balsa_review::Candidate;
+use balsa_review::compare::{self, Services};
 use bytes::Bytes;
 
 use super::Modules;
@@ -66,7 +66,7 @@ impl Modules {
         let mut kept = Vec::new();
         for name in desired::removed(desired, decided) {
             let Some(active) = view.registry().get(&name) else { continue };
-            let served = inspect::services(active.module.methods());
+            let served = compare::services(active.module.methods());
             for spec in &open {
                 let claimed = self.claims(spec).await?;
                 let may_take_over = match &claimed {
@@ -94,7 +94,7 @@ impl Modules {
             Err(_) => Some(Bytes::from_static(embedded::KVSTORE)),
         };
         let Some(wasm) = wasm else { return Ok(None) };
-        let claimed = blocking(move || inspect::services_in(&wasm)).await?;
+        let claimed = blocking(move || compare::services_in(&wasm)).await?;
         self.notes.claims.lock().insert(spec.spec_hash.clone(), claimed.clone());
         Ok(claimed)
     }
@@ -124,11 +124,11 @@ impl Change {
         view: &View,
     ) -> Result<View, Undecided> {
         if self.operator.is_none() {
-            let claimed = Some(inspect::services(module.methods()));
+            let claimed = Some(compare::services(module.methods()));
             self.modules.notes.claims.lock().insert(self.spec.spec_hash.clone(), claimed);
         }
         let removed = self.removed(name, module, view)?;
-        let old = inspect::predecessors(view, name, module, &removed, &self.allowed());
+        let old = compare::predecessors(view, name, module, &removed, &self.allowed());
         Ok(view.after_stopping(&old))
     }
 
@@ -146,7 +146,7 @@ impl Change {
         let module = &candidate.module;
         let view = self.modules.applied.view();
         let removed = self.removed(name, module, &view)?;
-        let predecessors = inspect::predecessors(&view, name, module, &removed, &self.allowed());
+        let predecessors = compare::predecessors(&view, name, module, &removed, &self.allowed());
         if predecessors.is_empty() {
             return self.expect_requested();
         }
@@ -183,7 +183,7 @@ impl Change {
     fn expect_still_empty(&self, modules: &[String], checked: &View) -> Result<(), Undecided> {
         let newest = self.modules.applied.view();
         for name in modules {
-            let has_rows = |view: &View| inspect::has_rows(view, name).map_err(ServiceError::from);
+            let has_rows = |view: &View| compare::has_rows(view, name).map_err(ServiceError::from);
             if !has_rows(checked)? && has_rows(&newest)? {
                 return Err(Undecided::Outdated);
             }

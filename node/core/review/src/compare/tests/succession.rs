@@ -1,15 +1,21 @@
 //! Which versions of a module the leader refuses for what is stored.
 
+use balsa_engine::command::Outcome;
+use balsa_engine::state_machine::View;
+use balsa_engine::testing::harness::alarm;
+use balsa_engine::testing::{Tape, engine, on_a_wasm_thread};
+use balsa_engine::wasm::Module;
+use balsa_protocol::command::{self as pb, command};
 use balsa_sdk::abi::{Collection, Declaration, Kind};
 use prost::Message;
 use protox::Compiler;
 use protox::file::{File, FileResolver};
 
-use super::super::View;
-use super::alarms::Replica;
-use crate::inspect::{Change, compare};
-use crate::testing::{Tape, engine, on_a_wasm_thread};
-use crate::wasm::Module;
+use super::Replica;
+use crate::compare::{Change, compare};
+
+/// The first apply version that keeps the code for a rollback.
+const ROLLBACK_VERSION: u32 = 4;
 
 struct Source(String);
 
@@ -84,7 +90,7 @@ pub(super) fn refusal(view: &View, new: &Module, is_rollback: bool) -> Option<St
 }
 
 impl Replica {
-    pub(super) fn refusal(&self, wasm: &[u8]) -> Option<String> {
+    fn refusal(&self, wasm: &[u8]) -> Option<String> {
         refusal(&self.machine.reader().view(), &load(wasm), false)
     }
 }
@@ -93,8 +99,9 @@ impl Replica {
 fn having_been_active_before_does_not_excuse_a_module_without_a_declaration() {
     on_a_wasm_thread(|| {
         let mut replica = Replica::new();
+        replica.install(&Tape::default());
         replica.install(&Tape { version: "0.2.0", declaration: Some(&[]), ..Tape::default() });
-        let why = replica.refusal(&super::alarms::with_alarm().wasm()).unwrap();
+        let why = replica.refusal(&Tape::default().wasm()).unwrap();
         assert!(why.contains("data of 0.2.0:\n- it declares no collections ["), "{why}");
         let garbled = Tape { declaration: Some(&[0xff]), ..Tape::default() };
         assert!(replica.refusal(&garbled.wasm()).unwrap().contains("does not decode"));
@@ -105,6 +112,7 @@ fn having_been_active_before_does_not_excuse_a_module_without_a_declaration() {
 fn a_declared_module_cannot_go_back_behind_a_migration_although_it_has_a_migrate() {
     on_a_wasm_thread(|| {
         let mut replica = Replica::new();
+        replica.install(&Tape::default());
         replica.install(&Tape { version: "0.3.0", migrate: "ok", ..Tape::default() });
         let refusal = |version, understands: &str| {
             let declaration = Declaration { understands: understands.into(), ..Default::default() };
@@ -113,5 +121,74 @@ fn a_declared_module_cannot_go_back_behind_a_migration_although_it_has_a_migrate
         };
         assert!(refusal("0.2.0", "").unwrap().contains("a later migrate has converted data"));
         assert_eq!((refusal("0.2.0", "0.3.0"), refusal("0.4.0", "")), (None, None));
+    });
+}
+
+#[test]
+fn a_module_that_was_active_before_is_not_compared_with_its_successor() {
+    on_a_wasm_thread(|| {
+        let mut replica = Replica::new();
+        replica.install(&Tape::default());
+        replica.install(&Tape { service: "Disc", ..Tape::default() });
+        assert_eq!(replica.refusal(&Tape::default().wasm()), None);
+        let new = Tape { version: "0.2.0", ..Tape::default() };
+        assert!(replica.refusal(&new.wasm()).unwrap().contains("would break clients"));
+    });
+}
+
+#[test]
+fn a_version_without_a_backfill_takes_over_only_if_that_is_allowed() {
+    on_a_wasm_thread(|| {
+        let mut replica = Replica::new();
+        let older = Tape::default();
+        replica.install(&older);
+        replica.install(&Tape { version: "0.2.0", backfill: 3, ..older });
+
+        assert!(replica.refusal(&older.wasm()).unwrap().contains("runs on a migrated state"));
+        let other = Tape { version: "0.3.0", migrate: "ok", ..older };
+        let why = replica.refusal(&other.wasm()).unwrap();
+        assert!(why.contains("0.2.0 is still converting its data"), "{why}");
+    });
+}
+
+/// The refusal of a rollback from `new` to `old`, after a change of `new`'s limits. A backfill of
+/// `new` has run one step.
+fn going_back(old: &Tape<'_>, new: &Tape<'_>) -> Option<String> {
+    let mut replica = Replica::new();
+    replica.enter(command::Kind::UseVersion(pb::UseVersion { apply_version: ROLLBACK_VERSION }));
+    replica.install(old);
+    replica.install(new);
+    assert!(new.backfill == 0 || matches!(replica.enter(alarm("tape")), Outcome::Ok(_)));
+
+    let row = replica.machine.reader().registry().row("tape").unwrap().clone();
+    let limits = pb::ModuleLimits { command_fuel: Some(1 << 20), ..pb::ModuleLimits::default() };
+    let with_limits = command::Kind::Activate(pb::Activate {
+        name: row.name,
+        expected_generation: row.generation,
+        hash: row.hash,
+        limits: Some(limits),
+        ..pb::Activate::default()
+    });
+    assert!(matches!(replica.enter(with_limits), Outcome::Ok(_)));
+
+    refusal(&replica.machine.reader().view(), &load(&old.wasm()), true)
+}
+
+#[test]
+fn without_declarations_only_a_version_that_has_not_migrated_goes_back() {
+    on_a_wasm_thread(|| {
+        let [one, two] = ["0.1.0", "0.2.0"].map(|version| Tape { version, ..Tape::default() });
+        let migrating = Tape { migrate: "ok", ..one };
+        for (old, new, is_safe) in [
+            (one, two, true),
+            (migrating, two, true),
+            (migrating, Tape { migrate: "ok", ..two }, false),
+            (one, Tape { migrate: "ok", ..two }, false),
+            (one, Tape { backfill: 1, ..two }, false),
+            // Its own backfill would not continue.
+            (Tape { backfill: 3, ..one }, two, false),
+        ] {
+            assert_eq!(going_back(&old, &new).is_none(), is_safe, "{new:?} after {old:?}");
+        }
     });
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use balsa_engine::command::{Refusal, TrapClass};
 use balsa_protocol::{admin, command};
 use bytes::Bytes;
 
 use super::{Change, KEEP_THE_NAME, stored};
-use crate::command::{Refusal, TrapClass};
 
 /// What an objection is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

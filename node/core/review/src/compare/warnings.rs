@@ -1,17 +1,17 @@
 //! What an author should know about an activation, although it is no reason to refuse it.
 
+use balsa_engine::command::Outcome;
+use balsa_engine::inspect::rows::{Rows, record_key};
+use balsa_engine::state_machine::{ActiveModule, View};
+use balsa_engine::storage::Txn;
+use balsa_engine::storage::keys::Key;
+use balsa_engine::wasm::{Call, HostFault, Module};
 use balsa_protocol::command as pb;
 use balsa_sdk::Version;
 use balsa_sdk::abi::Record;
 use prost::Message;
 
-use super::rows::{Rows, record_key};
 use super::{Change, Compatibility, Kind, stored};
-use crate::command::Outcome;
-use crate::state_machine::{ActiveModule, View};
-use crate::storage::Txn;
-use crate::storage::keys::Key;
-use crate::wasm::{Call, HostFault, Module};
 
 const REMEDY: &str = "a Migration runs once: see docs/reference/low-level.md";
 

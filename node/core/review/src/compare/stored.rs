@@ -3,12 +3,13 @@
 //! Going forward, the declarations decide, since the author can still change them. Going back, the
 //! code is given, so what it lacks only counts if the state has any of it.
 
+use balsa_engine::inspect::rows::{Rows, prefix, retries_prefix};
+use balsa_engine::wasm::{HostFault, Module};
 use balsa_sdk::abi::{self, Collection, Concern, Finding, Record, Successor, title};
 
+use super::census::census;
 use super::messages::{self, Difference};
-use super::rows::{Rows, prefix, retries_prefix};
 use super::{Change, Compatibility, Kind};
-use crate::wasm::{HostFault, Module};
 
 struct Comparison<'a> {
     change: &'a Change<'a>,
@@ -231,7 +232,7 @@ impl Comparison<'_> {
         let numbers: Vec<_> =
             found.iter().map(|it| it.loss.as_ref().or(it.reused.as_ref())).collect();
         let rows = self.rows.filter(|_| numbers.iter().any(Option::is_some));
-        let census = rows.map(|rows| rows.census(was, &before, &numbers)).transpose()?;
+        let census = rows.map(|rows| census(rows, was, &before, &numbers)).transpose()?;
         for (at, Difference { place, text, loss, reused }) in found.iter().enumerate() {
             let mut text = format!("{what}: {text}");
             if let Some(census) = census.as_ref().filter(|_| numbers[at].is_some()) {

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use balsa_engine::command::Outcome;
+use balsa_engine::state_machine::View;
+use balsa_engine::testing::harness::{call, tape_call};
+use balsa_engine::testing::shop::Shop;
+use balsa_engine::testing::{COMMAND, ModuleSection, on_a_wasm_thread, tape};
+use balsa_engine::wasm::embedded;
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::kvstore::PutRequest;
 use prost::Message;
 
-use super::super::View;
 use super::succession::load;
-use crate::command::Outcome;
-use crate::inspect::{Allowed, Change, compare, predecessors};
-use crate::testing::harness::{call, tape_call};
-use crate::testing::shop::Shop;
-use crate::testing::{COMMAND, ModuleSection, on_a_wasm_thread, tape};
-use crate::wasm::embedded;
+use crate::compare::{Allowed, Change, compare, predecessors};
 
 /// A module that serves `<package>.v1.<service>`, and stores nothing.
 fn serving(name: &str, package: &str, service: &str) -> Vec<u8> {

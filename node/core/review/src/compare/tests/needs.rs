@@ -1,8 +1,10 @@
 //! New versions against the tags of effects in flight, and against callers and callees.
 
-use crate::inspect::{self, Allowed, Change, Compatibility, unmet_needs};
-use crate::testing::courier::{self, Declaring, Fields, Type};
-use crate::testing::shop::{SHOP, Shop, with_shop};
+use balsa_engine::testing::courier::{self, Declaring, Effect, Fields, Type, effect};
+use balsa_engine::testing::shop::{MAIL, SHOP, Shop, with_shop};
+use balsa_sdk::limits::EFFECT_BODY_BYTES_MAX;
+
+use crate::compare::{Allowed, Change, Compatibility, compare, unmet_needs};
 
 const NUMBER: &str = "google.protobuf.UInt32Value";
 const OWN: &str = "shop.v1.CourierText";
@@ -16,7 +18,7 @@ fn verdict(shop: &Shop, name: &str, wasm: &[u8], allowed: &[&str]) -> Compatibil
     let allowed = &Allowed { all: false, ids: allowed.iter().map(|id| (*id).into()).collect() };
     let change =
         Change { name, old, new: new.unwrap(), view: Some(&view), is_rollback: true, allowed };
-    inspect::compare(&change).unwrap()
+    compare(&change).unwrap()
 }
 
 #[track_caller]
@@ -167,5 +169,36 @@ fn a_callee_that_drops_shares_index_is_unchecked() {
             let unchecked = verdict(shop, "bank", &new, &[]).unchecked.concat();
             assert_eq!(unchecked.contains("whether shop needs `shares_index`"), !shares_index);
         }
+    });
+}
+
+#[test]
+fn a_version_needs_the_handlers_of_its_own_waiting_and_held_effects() {
+    with_shop(|shop| {
+        let mut other = Shop::new();
+        let versions = [&[][..], &["store"], &["again"], &[""]].map(|handlers| {
+            other.activate(SHOP, &courier::listing(SHOP, "0.2.0", handlers), None);
+            other.view().registry().get(SHOP).unwrap().module.clone()
+        });
+        let refused = |shop: &Shop| {
+            versions
+                .each_ref()
+                .map(|new| super::succession::refusal(&shop.view(), new, false).is_some())
+        };
+        shop.courier("bank", "0.1.0");
+        shop.send_from("bank", &effect(MAIL, "store"));
+        // It fills the first page.
+        shop.send_from(
+            SHOP,
+            &Effect { body: vec![0; EFFECT_BODY_BYTES_MAX].into(), ..effect(MAIL, "") },
+        );
+        let failing = shop.send("error");
+        shop.answer(&[failing], Some(200));
+        assert_eq!(refused(shop), [false; 4]);
+        let row = shop.send("store");
+        assert_eq!(refused(shop), [false, false, true, true]);
+        shop.stop(SHOP);
+        shop.answer(&[row], Some(200));
+        assert_eq!((shop.counts(), refused(shop)), ([2, 1, 1, 0], [false, false, true, true]));
     });
 }

@@ -1,16 +1,15 @@
 //! Changes of meaning in stored messages, and objections that depend on the rows of a state.
 
+use balsa_engine::command::{APPLY_VERSION, Outcome, Refusal};
+use balsa_engine::testing::harness::call;
+use balsa_engine::testing::{install, on_a_wasm_thread, shelf};
 use balsa_protocol::command::{self as pb, command};
 use balsa_sdk::abi::{Collection, Declaration, Kind, Migrated, Record};
 use prost::Message;
 
-use super::alarms::Replica;
+use super::Replica;
 use super::succession::{descriptors, load};
-use crate::command::{APPLY_VERSION, Outcome, Refusal};
-use crate::inspect::{Allowed, Change, add_late_losses, compare};
-use crate::state_machine::versions::Feature;
-use crate::testing::harness::{call, outcome};
-use crate::testing::{install, on_a_wasm_thread, shelf};
+use crate::compare::{Allowed, Change, add_late_losses, compare};
 
 /// A shelf whose collection `rows` holds the `Row` of `proto`.
 fn storing(version: &str, kind: Kind, proto: &str) -> Vec<u8> {
@@ -89,14 +88,14 @@ impl Shelf {
     fn new(wasm: &[u8]) -> Self {
         let mut replica = Replica::new();
         for kind in install("shelf", wasm, 0) {
-            assert!(matches!(outcome(&replica.enter(kind)), Outcome::Ok(_)));
+            assert!(matches!(replica.enter(kind), Outcome::Ok(_)));
         }
         Self(replica)
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) {
-        let reply = self.0.enter(call(shelf::PUT, shelf::put(key, value).into(), ""));
-        assert!(matches!(outcome(&reply), Outcome::Ok(_)));
+        let outcome = self.0.enter(call(shelf::PUT, shelf::put(key, value).into(), ""));
+        assert!(matches!(outcome, Outcome::Ok(_)));
     }
 
     fn activate(&mut self, wasm: &[u8], checked: Option<pb::Checked>) -> Outcome {
@@ -106,7 +105,7 @@ impl Shelf {
             if let command::Kind::Activate(activate) = &mut kind {
                 activate.checked = checked.clone();
             }
-            last = Some(outcome(&self.0.enter(kind)));
+            last = Some(self.0.enter(kind));
         }
         last.unwrap()
     }
@@ -262,7 +261,7 @@ fn rolled_back(first: &[u8]) -> Shelf {
     shelf.put(b"rows\x01a", b"\x18\x01");
     let generation = shelf.0.machine.reader().view().registry().row("shelf").unwrap().generation;
     for kind in install("shelf", first, generation) {
-        assert!(matches!(outcome(&shelf.0.enter(kind)), Outcome::Ok(_)));
+        assert!(matches!(shelf.0.enter(kind), Outcome::Ok(_)));
     }
     shelf
 }
@@ -369,8 +368,7 @@ fn a_rollback_is_allowed_until_a_step_has_run_even_after_the_check() {
         let declaration = Declaration { migrations: migrations.clone(), ..Declaration::default() };
         let second = shelf::version("0.2.0", &declaration, &[]);
         let mut shelf = Shelf::new(&first);
-        let apply_version = Feature::Steps.since();
-        shelf.0.enter(command::Kind::UseVersion(pb::UseVersion { apply_version }));
+        shelf.0.enter(command::Kind::UseVersion(pb::UseVersion { apply_version: APPLY_VERSION }));
         shelf.activate(&second, None);
         let record = Record {
             version: "0.2.0".into(),

@@ -3,14 +3,15 @@
 //! The active version does not describe those fields and collections, but the code that the state
 //! keeps for a rollback does.
 
+use balsa_engine::inspect::rows::Rows;
+use balsa_engine::wasm::{HostFault, Inspection, Module, value_type};
 use balsa_protocol::ids::ModuleHash;
 use balsa_sdk::abi::{self, Collection, Declaration, title};
 use prost_reflect::{DescriptorPool, MessageDescriptor};
 
+use super::census::census;
 use super::messages::{Difference, Number, differences};
-use super::rows::Rows;
 use super::{Change, Compatibility, Kind};
-use crate::wasm::{HostFault, Inspection, Module, value_type};
 
 pub(super) fn compare(
     change: &Change<'_>,
@@ -101,7 +102,7 @@ fn unknown_fields(
         return Ok(Vec::new());
     }
     let numbers: Vec<_> = lost.iter().map(|it| it.loss.as_ref()).collect();
-    let having = rows.census(collection, left, &numbers)?.having;
+    let having = census(rows, collection, left, &numbers)?.having;
     found.retain(|(place, _)| match lost.iter().position(|it| it.place == *place) {
         Some(at) => having[at] > 0,
         // It can be nested in any of them.

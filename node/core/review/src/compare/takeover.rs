@@ -6,14 +6,14 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use balsa_engine::state_machine::View;
+use balsa_engine::storage::keys;
+use balsa_engine::wasm::{HostFault, Inspection, Method, Module, on_a_deep_stack};
 use balsa_protocol::command as pb;
 use balsa_protocol::ids::ModuleHash;
 use balsa_sdk::abi;
 
 use super::{Allowed, Change, Compatibility, Kind};
-use crate::state_machine::View;
-use crate::storage::keys;
-use crate::wasm::{HostFault, Inspection, Method, Module, on_a_deep_stack};
 
 /// The advice for the author of a renamed package.
 pub const KEEP_THE_NAME: &str = "if the package was renamed, keep the module's rows: build it with \

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use balsa_engine::state_machine::View;
+use balsa_engine::wasm::{HostFault, Module};
 use balsa_protocol::command::{Effect, EffectState};
 use balsa_sdk::abi::Collection;
 use prost_reflect::MessageDescriptor;
 
 use super::{Change, Compatibility, Kind, messages};
-use crate::state_machine::View;
-use crate::wasm::{HostFault, Module};
 
 /// A module without a list can use any number of names.
 const NAMES_MAX: usize = 16;

@@ -32,18 +32,17 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
+use balsa_engine::wasm::{Module, reads_only};
 use prost_reflect::{
     Cardinality, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor,
     OneofDescriptor,
 };
 
-use crate::wasm::{Module, reads_only};
-
 /// The service, method, field or enum value, and a sentence without a full stop.
 type Difference = (String, String);
 
 /// What a client of `old` would notice if `new` took its place, in a fixed order.
-pub(crate) fn differences(old: &Module, new: &Module) -> Vec<Difference> {
+pub(super) fn differences(old: &Module, new: &Module) -> Vec<Difference> {
     let served =
         |module: &Module| module.methods().iter().map(|method| method.descriptor.clone()).collect();
     compare(served(old), served(new))

@@ -4,12 +4,12 @@
 //! only reported, like an absent target: commands that need it are refused, and modules that call
 //! each other must be able to start.
 
+use balsa_engine::state_machine::View;
+use balsa_engine::wasm::{MethodKind, Module, reads_only};
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
 
 use super::messages::differences;
 use super::{Change, Compatibility, Kind};
-use crate::state_machine::View;
-use crate::wasm::{MethodKind, Module, reads_only};
 
 /// Compares the new version with its callees and its callers. What does not fit the active version
 /// either was allowed before.
