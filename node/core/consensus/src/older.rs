@@ -17,7 +17,7 @@ use crate::raft::peers::Peers;
 /// The names of nodes that allow no version that this release writes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this release cannot run beside {}, whose release is older than 0.5.0, or pinned below apply \
+    "this release cannot run beside {}, whose release is older than 0.6.0, or pinned below apply \
      version {OLDEST_APPLY_VERSION}. Either run their release on this node too, or stop \
      all nodes and then start them with this release (docs/operating/upgrades.md)",
     .0.join(", ")

@@ -39,7 +39,7 @@ mod write;
 
 pub use self::leader::queues as effect_queues;
 pub use crate::desired::OpenStore;
-pub use crate::health::{CLOSED_APPLY_VERSION, MembersTls, Turn};
+pub use crate::health::{MembersTls, Turn};
 pub use crate::peer_service::PeerService;
 
 use std::sync::Arc;

@@ -7,12 +7,10 @@
 use std::path::{PathBuf, absolute};
 use std::time::Duration;
 
-use balsa_consensus::config::HOLD;
 use balsa_consensus::meta;
 use balsa_consensus::raft::bootstrap::meet;
 use balsa_consensus::raft::peers::Peers;
 use balsa_protocol::ids::NodeId;
-use balsa_replica::CLOSED_APPLY_VERSION;
 use balsa_tls::{FILES, Identity, Mode};
 use tokio::sync::watch;
 
@@ -101,11 +99,7 @@ fn objection_to_new_cluster(config: &Config) -> Option<String> {
     if config.node.ordinal != 0 {
         return None;
     }
-
-    let is_held = config.held_apply_version.is_some_and(|held| held < CLOSED_APPLY_VERSION);
-    let held = (is_held && config.begins_closed())
-        .then(|| format!("a new cluster cannot be closed while {HOLD} is set; remove {HOLD}"));
-    config.half_protections().into_iter().chain(held).next()
+    config.half_protections().into_iter().next()
 }
 
 fn lacks_certificates(config: &Config) -> bool {

@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use balsa_client::{Call, Client, Error, Kind};
-use balsa_engine::command::LATE_RETRIES_APPLY_VERSION;
 use futures::future::join_all;
 use prost::Message;
 use rand::{random, random_range};
@@ -89,10 +88,8 @@ async fn retry_at_the_edge(world: Rc<World>) {
         if is_opaque {
             call.kind = Kind::Command { key: format!("edge-{}", random::<u64>()) };
         }
-        // On a full disk, an upgraded cluster keeps opaque keys only for the window.
-        let is_remembered = versions::applied() >= LATE_RETRIES_APPLY_VERSION
-            && !world.scenario.has(faults::Kind::FullDisk);
-        let may_expire = is_opaque && !is_remembered;
+        // On a full disk, a cluster keeps opaque keys only for the window.
+        let may_expire = is_opaque && world.scenario.has(faults::Kind::FullDisk);
         let Ok(first) = send(&world, &client, &call).await else { continue };
         sleep_until(made + window - EDGE).await;
         pause(EDGE).await;

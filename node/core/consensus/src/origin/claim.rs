@@ -28,7 +28,7 @@ const PAUSE_WHILE_RUNNING: Duration = Duration::from_secs(2);
 pub struct Claim {
     /// Kubernetes gives each new claim another one, whatever its name. Only this is compared.
     pub uid: String,
-    /// The name of its PersistentVolume, for operators. Release 0.5.0 reads no record without it.
+    /// The name of its PersistentVolume, for operators.
     pub volume: String,
 }
 

@@ -39,7 +39,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::base::{Applied, Base, Lifecycle, Quorum, Volume, acquire};
 use crate::checks::Checks;
 use crate::checks::rollback::ROLLED_BACK_BY;
-use crate::health::{CLOSED_APPLY_VERSION, Health, PeerStatus};
+use crate::health::{Health, PeerStatus};
 use crate::leader::{SEND_TIMEOUT, Seat, Stages};
 use crate::read::Reads;
 use crate::service::{Events, PushPermit, Result, ServiceError, why_refused};
@@ -233,12 +233,6 @@ impl Admin {
             && (change.id == 0 || change.kind() != admin::member_change::Kind::Remove)
         {
             change.id = self.identify_member(change);
-        }
-        // A leader of 0.5.0 does not know this call.
-        if matches!(call, Call::Close(_)) && self.applied.apply_version() < CLOSED_APPLY_VERSION {
-            let obstacles = vec!["the upgrade is not finished (docs/operating/upgrades.md)".into()];
-            let close = Some(admin::CloseResponse { obstacles, ..Default::default() });
-            return Ok(Done { close, ..Done::default() });
         }
         if let Call::EditRows(request) = &mut call {
             self.lifecycle.serving()?;

@@ -27,7 +27,6 @@ pub(crate) use self::older_members::OlderMembers;
 pub(crate) use self::other_clusters::OtherClusters;
 pub use self::peers::MembersTls;
 pub(crate) use self::peers::PeerStatus;
-pub use self::rules::CLOSED_APPLY_VERSION;
 pub(crate) use self::rules::Rules;
 pub(crate) use self::shrunk::Shrunk;
 pub(crate) use self::tasks::Tasks;

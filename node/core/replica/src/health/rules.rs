@@ -21,9 +21,6 @@ use crate::service::{Result, ServiceError};
 /// Why a node that has started does not serve yet.
 pub(super) const NO_RULES: &str = "the access rules of balsa.toml are not in force yet";
 
-/// The first apply version in which a cluster can be closed.
-pub const CLOSED_APPLY_VERSION: u32 = 14;
-
 /// A policy without its rules for nobody, and whether it has any.
 fn effect(mut policy: Policy) -> (Policy, bool) {
     let has_rules = !policy.rules.is_empty();
@@ -66,7 +63,7 @@ impl Rules {
         let files: Vec<_> =
             states.values().map(|it| it.policy.clone().unwrap_or_default()).collect();
         let mut next = next_policy(in_force, &files, voters)?;
-        next.closed |= self.must_close() && self.applied.apply_version() >= CLOSED_APPLY_VERSION;
+        next.closed |= self.must_close();
         if next.rules == in_force.rules {
             return Some((next, Vec::new()));
         }
@@ -150,13 +147,6 @@ impl Rules {
 
     /// A warning if the rules in force allow less than this node's file seems to say.
     pub(crate) fn rules_warning(&self) -> Option<String> {
-        if self.must_close() && self.applied.apply_version() < CLOSED_APPLY_VERSION {
-            let needs = "this release, without BALSA_HOLD_APPLY_VERSION";
-            return Some(format!(
-                "a new cluster serves once it is closed; each node needs {needs}"
-            ));
-        }
-
         let (in_force, files) = (self.applied.reader().policy(), self.files.get());
         let rules = files.desired.policy.as_ref().map_or(&[][..], |policy| &policy.rules);
         let admits_nobody = in_force.pb().rules == [Rule::default()] && !in_force.is_closed();

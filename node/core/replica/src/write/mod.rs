@@ -22,9 +22,7 @@ use std::time::{Duration, Instant};
 use balsa_consensus::cluster::{Cluster, Leader};
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::raft::types::Command;
-use balsa_engine::command::{
-    Executed, LATE_RETRIES_APPLY_VERSION, OLDEST_APPLY_VERSION, Outcome, Refusal, Reply,
-};
+use balsa_engine::command::{Executed, OLDEST_APPLY_VERSION, Outcome, Refusal, Reply};
 use balsa_engine::marks::Mark;
 use balsa_engine::measure::Stopwatch;
 use balsa_engine::state_machine::{SequenceKey, quoted_key_ms};
@@ -193,31 +191,12 @@ impl Writes {
     fn check_key(&self, key: Option<&str>) -> Result<()> {
         let plain_ms = time_of(key).map(|stamp| stamp.to_unix().0.saturating_mul(1000));
         let Some(made_ms) = plain_ms.or_else(|| quoted_key_ms(key?)) else { return Ok(()) };
-        if self.applied.apply_version() < LATE_RETRIES_APPLY_VERSION {
-            self.expect_not_lost(made_ms)?;
-        }
-
         let latest_ms = self.clock.clients_latest_ms();
         if made_ms <= latest_ms.saturating_add(KEY_AHEAD_MAX_MS) {
             return Ok(());
         }
         Err(ServiceError::KeyInvalid(
             "this UUIDv7 is more than ten minutes in the future; set the client's clock".into(),
-        ))
-    }
-
-    /// A restored backup of the previous release would run a lost command again, until the leader has
-    /// raised the apply version. So such a retry waits for that.
-    fn expect_not_lost(&self, made_ms: u64) -> Result<()> {
-        let view = self.applied.view();
-        let restored_ms = view.gaps().last().map_or(0, |gap| gap.end / 1000);
-        let lost = view.progress().forgotten_before_ms..restored_ms;
-        if restored_ms > self.clock.clients_latest_ms() || !lost.contains(&made_ms) {
-            return Ok(());
-        }
-        Err(ServiceError::NotReady(
-            "this idempotency key is from before a restore, and waits until the upgrade is finished"
-                .into(),
         ))
     }
 

@@ -28,10 +28,6 @@ use crate::storage::Txn;
 use crate::storage::keys::Key;
 use crate::wasm::{Call, Context, HostFault};
 
-/// A live copy of 0.5.0 may follow a node that was just upgraded. With a lower number, that copy
-/// would replace its typed columns by JSON.
-const SQL_TYPES_EDITION: u32 = 4;
-
 impl StateMachine {
     /// The outcome of a success is a [`pb::RecentEdit`].
     pub(super) fn apply_edit(
@@ -211,7 +207,6 @@ impl View {
             running_ms: self.progress.running_ms(),
             migrations: None,
             footprints: Vec::new(),
-            edition: SQL_TYPES_EDITION,
         })
     }
 }

@@ -128,7 +128,6 @@ impl Recovery {
                 Answer::Absent(format!("the node at its address is {}", shown.log.name))
             }
             Err(status) => match status.code() {
-                Code::Unimplemented => Answer::Unusable("it is of a release before 0.5.0"),
                 Code::Unauthenticated | Code::PermissionDenied => {
                     Answer::Unusable("it requires a node's certificate from its own CA")
                 }
