@@ -21,6 +21,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use balsa_engine::command::APPLY_VERSION;
 use balsa_protocol::ids::{ClusterId, NodeId};
 use balsa_protocol::peer as pb;
 use balsa_protocol::peer::peer_client::PeerClient;
@@ -140,7 +141,7 @@ impl Identity {
             member: committed.get_node(&meta.node_id).is_some(),
             voters: 0,
             leader: None,
-            known_apply_version: balsa_engine::command::APPLY_VERSION,
+            known_apply_version: APPLY_VERSION,
             synced_index: 0,
             waits_for_recovery: false,
         }
@@ -196,7 +197,10 @@ impl Identity {
     }
 
     /// The other first members, if they all answer, agree with this node, and are new.
-    pub async fn new_members(&self, peers: &Peers) -> Result<Vec<(NodeId, &Member)>, NotYet> {
+    pub async fn new_members(
+        &self,
+        peers: &Peers,
+    ) -> Result<Vec<(&Member, pb::IdentifyResponse)>, NotYet> {
         let own = self.meta.lock().cluster_id;
         let mut others = Vec::new();
         for member in self.others() {
@@ -204,7 +208,7 @@ impl Identity {
             match identify_at(peers, addr).await {
                 Ok(found) => {
                     self.check_new(member, &found, own)?;
-                    others.push((NodeId(found.id), member));
+                    others.push((member, found));
                 }
                 Err(why) => return waiting(format!("{name} at {addr} does not answer yet: {why}")),
             }
@@ -220,14 +224,14 @@ impl Identity {
         self.meta.lock().adopt(cluster)?;
         peers.set_cluster(cluster);
         let mut members = BTreeMap::from([(peers.own(), self.own.clone())]);
-        for (id, member) in others {
+        for (member, found) in others {
             let request = pb::AdoptRequest {
                 cluster_id: cluster.0.to_vec().into(),
-                bootstrap_hash: self.bootstrap_hash.to_vec().into(),
+                bootstrap_hash: found.bootstrap_hash,
             };
             // The peer calls back before it answers.
             let (addr, timeout) = (&member.peer_addr, 2 * IDENTIFY_TIMEOUT);
-            match peers.call(id, addr, timeout, request, PeerClient::adopt).await {
+            match peers.call(NodeId(found.id), addr, timeout, request, PeerClient::adopt).await {
                 Ok(adopted) => members.insert(NodeId(adopted.id), member.clone()),
                 Err(status) => {
                     return waiting(format!("{} did not join: {}", member.name, status.message()));
@@ -314,6 +318,17 @@ impl Identity {
         self.members.iter().filter(|member| member.name != self.own.name)
     }
 
+    /// Whether the node `found` is configured for the same cluster as this node.
+    ///
+    /// Another release can have other limits and defaults, and so another hash for the same file.
+    /// Then only the cluster's name and size are compared.
+    fn agrees_with(&self, found: &pb::IdentifyResponse) -> bool {
+        if found.known_apply_version == APPLY_VERSION {
+            return found.bootstrap_hash[..] == self.bootstrap_hash;
+        }
+        found.cluster_name == self.cluster_name && found.replicas == self.replicas()
+    }
+
     /// Checks that the node `found` at the address of `member` can become a first member.
     fn check_new(
         &self,
@@ -325,7 +340,8 @@ impl Identity {
         if found.name != *name {
             return waiting(format!("the node at {peer_addr} is {}, not {name}", found.name));
         }
-        if found.bootstrap_hash[..] != self.bootstrap_hash {
+        older::expect_none(&self.cluster_name, [found])?;
+        if !self.agrees_with(found) {
             return waiting(format!(
                 "{name} has another configuration (cluster {:?} of {}, here {:?} of {}); the first \
                  members must agree on the cluster's name, its members' names and peer addresses, \

@@ -33,6 +33,7 @@ use balsa_consensus::config as consensus;
 use balsa_engine::platform;
 use balsa_engine::platform::allowance::Allowance;
 use balsa_engine::wasm::binary;
+use prost::encoding::{message, string};
 use serde::Deserialize;
 
 pub(crate) use self::half_protections::Accepted;
@@ -49,7 +50,7 @@ use balsa_consensus::origin::{BirthTime, Origin, ReadClaim};
 use balsa_consensus::raft::types::Member;
 use balsa_engine::policy::Policy;
 use balsa_engine::wasm::embedded;
-use balsa_protocol::command::ModuleLimits;
+use balsa_protocol::command::{self, ModuleLimits};
 use balsa_protocol::limits::Replicated;
 use balsa_replica::OpenStore;
 use balsa_replica::desired::{Archive, Rate};
@@ -479,15 +480,16 @@ impl Config {
     }
 
     /// A hash of what nodes must agree on before they bootstrap a cluster: its name, its members
-    /// and their limits.
+    /// and their limits. Only nodes of the same release compare this hash.
     pub fn bootstrap_hash(&self) -> [u8; 32] {
-        let members = self.cluster.nodes.iter().map(|node| (&node.name, &node.member.peer_addr));
-        let agreed = (&self.cluster.name, members.collect::<Vec<_>>(), self.limits);
-
-        // A node of the previous release lacks these two limits, and must get the same hash.
-        let Replicated { opaque_keys_min_ms: ms, opaque_keys_bytes: bytes, .. } = <_>::default();
-        let unset = format!("opaque_keys_min_ms: {ms}, opaque_keys_bytes: {bytes}, ");
-        *blake3::hash(format!("{agreed:?}").replace(&unset, "").as_bytes()).as_bytes()
+        let mut agreed = Vec::new();
+        string::encode(1, &self.cluster.name, &mut agreed);
+        for node in &self.cluster.nodes {
+            string::encode(2, &node.name, &mut agreed);
+            string::encode(3, &node.member.peer_addr, &mut agreed);
+        }
+        message::encode(4, &command::Limits::from(self.limits), &mut agreed);
+        blake3::hash(&agreed).into()
     }
 }
 

@@ -99,6 +99,22 @@ fn threads_grow_with_the_cores_as_far_as_the_memory_allows() {
 }
 
 #[test]
+fn the_bootstrap_hash_covers_the_name_the_addresses_and_the_limits() {
+    let hash = |text| load(text).bootstrap_hash();
+    let plain = hash("");
+
+    assert_eq!(hash("[limits]\ncommand_fuel = 50000000"), plain, "that is the default");
+    for other in [
+        "[cluster]\nname = 'other'",
+        "[node]\npeer_addr = '127.0.0.1:7001'",
+        "[limits]\ncommand_fuel = 60000000",
+        "[limits]\nopaque_keys_bytes = '2 GiB'",
+    ] {
+        assert_ne!(hash(other), plain, "{other}");
+    }
+}
+
+#[test]
 fn one_file_serves_all_nodes() {
     let config = named(THREE, "balsa-2").unwrap();
     assert_eq!((config.node.ordinal, config.node.http_addr.port()), (2, 6280));

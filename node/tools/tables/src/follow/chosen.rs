@@ -33,7 +33,7 @@ impl Chosen {
         selection.check(&modules)?;
         let mut choices = Vec::new();
         let mut schema = blake3::Hasher::new();
-        schema.update(format!("{} {selection:?}", env!("CARGO_PKG_VERSION")).as_bytes());
+        schema::add_selection(&mut schema, selection);
         for (module, code) in active().enumerate() {
             for (table, it) in modules[module].tables.iter().enumerate() {
                 let Some(filter) = selection.filter(it) else { continue };

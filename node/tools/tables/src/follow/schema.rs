@@ -4,7 +4,7 @@ use prost::Message;
 use prost_reflect::DescriptorPool;
 use prost_types::FileDescriptorProto;
 
-use crate::Tables;
+use crate::{Selection, Tables, Type};
 
 /// Columns would not do: cells also have the names of enums and of nested fields. Comments are left
 /// out, and custom options count only through the columns that they change.
@@ -16,9 +16,46 @@ pub(super) fn add(hasher: &mut blake3::Hasher, module: &Tables, pool: &Descripto
     }
     for table in &module.tables {
         hasher.update(&table.collection.encode_length_delimited_to_vec());
-        let columns: Vec<_> = table.columns.iter().map(|it| (&it.name, it.kind)).collect();
-        hasher.update(format!("{columns:?}").as_bytes());
+        hasher.update(&(table.columns.len() as u64).to_le_bytes());
+        for column in &table.columns {
+            add_text(hasher, &column.name);
+            add_type(hasher, column.kind);
+        }
     }
+}
+
+/// Adds the chosen tables and rows, and the release, which decides how cells are spelled.
+pub(super) fn add_selection(hasher: &mut blake3::Hasher, selection: &Selection) {
+    add_text(hasher, env!("CARGO_PKG_VERSION"));
+    hasher.update(&(selection.names.len() as u64).to_le_bytes());
+    selection.names.iter().for_each(|name| add_text(hasher, name));
+    hasher.update(&(selection.conditions.len() as u64).to_le_bytes());
+    selection.conditions.iter().for_each(|condition| add_text(hasher, &condition.to_string()));
+}
+
+fn add_text(hasher: &mut blake3::Hasher, text: &str) {
+    hasher.update(&(text.len() as u64).to_le_bytes()).update(text.as_bytes());
+}
+
+fn add_type(hasher: &mut blake3::Hasher, kind: Type) {
+    let name = match kind {
+        Type::Bool => "bool",
+        Type::Integer { bits, is_signed: true } => &format!("int{bits}"),
+        Type::Integer { bits, is_signed: false } => &format!("uint{bits}"),
+        Type::Float => "float",
+        Type::Double => "double",
+        Type::Text => "text",
+        Type::Enum => "enum",
+        Type::Bytes => "bytes",
+        Type::Time => "time",
+        Type::Duration => "duration",
+        Type::Decimal => "decimal",
+        Type::Date => "date",
+        Type::TimeOfDay => "time of day",
+        Type::Uuid => "uuid",
+        Type::Json => "json",
+    };
+    add_text(hasher, name);
 }
 
 #[cfg(test)]
@@ -46,6 +83,27 @@ mod tests {
         let mut hasher = blake3::Hasher::new();
         add(&mut hasher, &Tables::new("t", Some(&declaration), &pool), &pool);
         hasher.finalize()
+    }
+
+    #[test]
+    fn each_selection_has_its_own_hash() {
+        let hash = |names: &[&str], conditions: &[&str]| {
+            let names = names.iter().map(|name| (*name).to_owned()).collect();
+            let conditions = conditions.iter().map(|text| text.parse().unwrap()).collect();
+            let mut hasher = blake3::Hasher::new();
+            add_selection(&mut hasher, &Selection { names, conditions });
+            *hasher.finalize().as_bytes()
+        };
+        let hashes = [
+            hash(&[], &[]),
+            hash(&["ab"], &[]),
+            hash(&["a", "b"], &[]),
+            hash(&["a=b"], &[]),
+            hash(&[], &["a=b"]),
+            hash(&[], &["a^=b"]),
+            hash(&[], &["t.a=b"]),
+        ];
+        assert_eq!(std::collections::BTreeSet::from(hashes).len(), hashes.len());
     }
 
     #[test]
