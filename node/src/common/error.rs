@@ -11,8 +11,7 @@ use std::process::ExitCode;
 use balsa_client::endpoint::{FileError, Source};
 use balsa_client::{Cause, Endpoints, Rejection};
 use balsa_consensus::offline;
-use balsa_engine::wasm::binary;
-use balsa_engine::wasm::{self, HostFault};
+use balsa_engine::wasm::{self, HostFault, binary};
 use balsa_protocol::code_name;
 use balsa_protocol::ids::ClusterId;
 use balsa_protocol::limits::KEY_BYTES_MAX;
@@ -280,13 +279,6 @@ impl Error {
         match error {
             balsa_client::Error::Unavailable { cause: Cause::CalleeMissing, .. } => {
                 Some("activate the callee with `balsa module push` or `balsa dev --module`")
-            }
-            balsa_client::Error::Refused(refusal) => {
-                let import = wasm::Rejection::import_missing_at_older_node(&refusal.message)?;
-                wasm::Engine::with_cache(1, wasm::Cache::of_tests()).ok()?.offers(import).then_some(
-                    "the node is older than this program, which has that import: finish the \
-                     upgrade of all nodes, and try again",
-                )
             }
             _ => None,
         }

@@ -612,16 +612,3 @@ fn an_inspection_lists_the_handlers() {
                  ledger.v1.Ledger/Transfer\n\ntargets\n  payments\n";
     assert!(inspect("text").text().contains(needs));
 }
-
-#[test]
-fn an_import_that_only_the_leader_lacks_has_a_hint_to_upgrade() {
-    for (import, is_known) in [("send", true), ("sleep", false)] {
-        let cluster = pushing(move || {
-            let status = refuse(Code::FailedPrecondition, "MODULE_REFUSED", &[]);
-            let why = format!("it imports `balsa_v1.{import}`, which the host does not offer");
-            Err(tonic::Status::with_details(status.code(), why, status.details().to_vec().into()))
-        });
-        let ran = push(&cluster, b"x", &[]).exits(Exit::Rejected);
-        assert_eq!(ran.err.contains("finish the upgrade"), is_known, "{}", ran.err);
-    }
-}

@@ -4,6 +4,9 @@
 //! first problem in the order of the bytes is reported, with its remedy. Imports and exports are
 //! compared with the host's once the module is compiled ([`Module::load`](super::Module::load)).
 
+use std::collections::BTreeSet;
+use std::fmt;
+
 use prost_reflect::DescriptorPool;
 use wasmparser::{
     ElementItems, Encoding, FuncValidator, FuncValidatorAllocations, FunctionBody, OperatorsReader,
@@ -41,6 +44,9 @@ pub enum Rejection {
     /// What is wrong with it, and what to do. The same on every node.
     #[error("{0}")]
     Module(String),
+    /// It needs functions that the host lacks. The same on every node of one release.
+    #[error("{0}")]
+    Imports(MissingImports),
     /// This node failed; it says nothing about the module.
     #[error("this node could not check the module: {0}")]
     Host(#[from] HostFault),
@@ -52,16 +58,45 @@ impl Rejection {
         matches!(self, Self::Host(_))
     }
 
-    /// The import, such as `balsa_v1.get`, that a node did not offer, if its refusal says so. Of
-    /// several, the last one.
-    ///
-    /// A node that lacks an import of this program is of an earlier release, so `text` has released
-    /// words. Tests keep the present words like them, for the programs of later releases.
-    pub fn import_missing_at_older_node(text: &str) -> Option<&str> {
-        // What a module has printed at its start can say anything.
-        let of_the_host = text.split_once("the module cannot start").map_or(text, |it| it.0);
-        let (before, _) = of_the_host.split_once("`, which the host does not offer")?;
-        Some(before.rsplit_once('`')?.1)
+    /// Adds advice for whoever deploys the module. The state machine stores the text of a
+    /// rejection, so only a check outside of the log may call this.
+    pub(super) fn with_advice(self) -> Self {
+        match &self {
+            Self::Imports(missing) if missing.may_be_of_a_newer_release() => Self::Module(format!(
+                "{self}. If a newer SDK has built the module, first finish the upgrade of all \
+                 nodes, and of this `balsa`"
+            )),
+            _ => self,
+        }
+    }
+}
+
+/// The imports of a module that the host does not offer, such as `env.open`. There is at least one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MissingImports(pub(super) BTreeSet<String>);
+
+impl MissingImports {
+    /// Whether all of them are in Balsa's own namespace, which grows from release to release.
+    pub fn may_be_of_a_newer_release(&self) -> bool {
+        self.0.iter().all(|name| name.starts_with("balsa_v1."))
+    }
+}
+
+/// The history stores this text, so it must not change.
+impl fmt::Display for MissingImports {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<_> =
+            self.0.iter().map(|name| format!("`{}`", name.replace('`', "'"))).collect();
+        let (list, pronoun) = match names.split_last().expect("an import is missing") {
+            (last, []) => (last.clone(), "it"),
+            (last, others) => (format!("{} and {last}", others.join(", ")), "them"),
+        };
+        write!(
+            f,
+            "the module imports {list}, which the host does not offer; it may import from \
+             `balsa_v1` and a part of `wasi_snapshot_preview1` (see sdk/ABI.md): remove what needs \
+             {pronoun} (files, sockets, threads, sleeping)"
+        )
     }
 }
 

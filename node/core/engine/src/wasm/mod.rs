@@ -84,7 +84,7 @@ pub use call::{
     State, Visit, Waits, Written,
 };
 pub use cause::Cause;
-pub use check::{Inspection, Rejection};
+pub use check::{Inspection, MissingImports, Rejection};
 pub use declaration::value_type;
 pub use engine::Engine;
 pub use metadata::SECTION as METADATA_SECTION;

@@ -153,7 +153,7 @@ impl Module {
     /// Loads a module that is to be made active: refuses one that takes too much memory or
     /// time to compile. One that is active must load, since nodes read the log again.
     pub fn load_new(engine: &Engine, wasm: &[u8]) -> Result<Self, Rejection> {
-        Self::load_as(engine, wasm, true)
+        Self::load_as(engine, wasm, true).map_err(Rejection::with_advice)
     }
 
     fn load_as(engine: &Engine, wasm: &[u8], is_new: bool) -> Result<Self, Rejection> {
@@ -490,23 +490,13 @@ fn refused_imports(engine: &Engine, imports: &[String], error: &wasmtime::Error)
     if error.is::<wasmtime::OutOfMemory>() {
         return cannot_load(error);
     }
-    let missing: BTreeSet<_> = imports.iter().filter(|import| !engine.offers(import)).collect();
-    // Clients find a name between backticks: see `Rejection::import_missing_at_older_node`.
-    let names: Vec<_> =
-        missing.iter().map(|name| format!("`{}`", name.replace('`', "'"))).collect();
-    let Some((last, others)) = names.split_last() else {
+    let missing: BTreeSet<_> =
+        imports.iter().filter(|name| !engine.offers(name)).cloned().collect();
+    if missing.is_empty() {
         let remedy = "build it with the balsa-sdk of this ABI";
         return Rejection::Module(format!("the module has an {error:#}: {remedy}"));
-    };
-    let (list, pronoun) = match others {
-        [] => (last.clone(), "it"),
-        _ => (format!("{} and {last}", others.join(", ")), "them"),
-    };
-    Rejection::Module(format!(
-        "the module imports {list}, which the host does not offer; it may import from `balsa_v1` \
-         and a part of `wasi_snapshot_preview1` (see sdk/ABI.md): remove what needs {pronoun} \
-         (files, sockets, threads, sleeping)"
-    ))
+    }
+    Rejection::Imports(check::MissingImports(missing))
 }
 
 /// Refuses a module whose exports are not those of the ABI. One that imports `alarm` must

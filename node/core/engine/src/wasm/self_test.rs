@@ -44,7 +44,7 @@ pub(super) fn run(engine: &Engine) -> Result<(), HostFault> {
     let checked = on_a_deep_stack(|| {
         let module = Module::load_bare(engine, &wasm()).map_err(|why| match why {
             Rejection::Host(fault) => fault,
-            Rejection::Module(why) => HostFault(why),
+            why => HostFault(why.to_string()),
         })?;
         RUNS.into_iter().try_for_each(|(pages, fuel)| check(&module, pages, fuel))
     });

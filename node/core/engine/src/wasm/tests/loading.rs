@@ -139,26 +139,22 @@ fn all_imports_that_are_not_offered_are_named() {
     let text = refusal(&bare(&format!("{imports} {MINIMAL}"))).to_string();
     let start = "the module imports `env.a`, `env.b` and `env.c'balsa_v1.get`, which the host does";
     assert!(text.starts_with(start), "{text}");
-    assert_eq!(Rejection::import_missing_at_older_node(&text), Some("env.c'balsa_v1.get"));
 }
 
 #[test]
-fn the_import_that_0_4_0_misses_is_known_by_its_text() {
-    let missing = "the module imports `balsa_v1.sing`, which the host does not offer; it may \
-                   import from `balsa_v1` and a part of `wasi_snapshot_preview1`";
-    assert_eq!(Rejection::import_missing_at_older_node(missing), Some("balsa_v1.sing"));
-    let printed = format!("the module cannot start: no\noutput: {missing}");
-    assert_eq!(Rejection::import_missing_at_older_node(&printed), None);
-}
+fn only_a_new_module_that_a_newer_host_may_take_gets_advice() {
+    let sing = r#"(import "balsa_v1" "sing" (func))"#;
+    let open = r#"(import "env" "open" (func))"#;
+    for (imports, may_be_newer) in [(sing, true), (open, false), (&[sing, open].concat(), false)] {
+        let wasm = bare(&format!("{imports} {MINIMAL}"));
+        let stored = refusal(&wasm);
+        let Rejection::Imports(missing) = &stored else { panic!("{stored}") };
+        assert_eq!(missing.may_be_of_a_newer_release(), may_be_newer, "{imports}");
 
-#[test]
-fn a_refusal_tells_whether_a_newer_host_would_take_the_module() {
-    let unknown = r#"(import "balsa_v1" "sing" (func))"#;
-    let text = refusal(&bare(&format!("{unknown} {MINIMAL}"))).to_string();
-    let text = format!("balsa-1 says: {text}");
-    assert_eq!(Rejection::import_missing_at_older_node(&text), Some("balsa_v1.sing"));
-    assert_eq!(Rejection::import_missing_at_older_node("the module `a` is too large"), None);
-    assert!(engine().offers("balsa_v1.get") && !engine().offers("balsa_v1.sing"));
+        let shown = Module::load_new(&engine(), &wasm).unwrap_err().to_string();
+        let advice = shown.strip_prefix(&stored.to_string()).unwrap();
+        assert_eq!(!advice.is_empty(), may_be_newer, "{shown}");
+    }
 }
 
 #[test]
@@ -525,11 +521,6 @@ fn a_module_that_can_not_start_is_refused_with_what_it_has_said() {
         let end = "be quick\npanic: no key\noutput: one\n\
             output: `balsa_v1.get`, which the host does not offer\noutput: setup";
         assert!(text.ends_with(end), "{text}");
-        assert_eq!(
-            Rejection::import_missing_at_older_node(&text),
-            None,
-            "the leader would try it for ever"
-        );
     }
 }
 
