@@ -410,16 +410,6 @@ fn a_token_of_another_range_or_direction_is_refused() {
 }
 
 #[test]
-fn a_list_continues_with_a_token_without_a_checksum() {
-    let mut store = Store::default();
-    store.put_all(&["a1", "a2", "a3"], "v");
-    for (reverse, token, rest) in [(false, "\x01a2", "a3"), (true, "\x02a2", "a1")] {
-        let page = store.list(ListRequest { reverse, page_token: bytes(token), ..prefix("a") });
-        assert_eq!(page.kvs.iter().map(|kv| &kv.key).collect::<Vec<_>>(), [rest]);
-    }
-}
-
-#[test]
 fn keys_only_returns_only_keys() {
     let mut store = Store::default();
     store.put("a", "1");

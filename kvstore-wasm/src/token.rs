@@ -1,16 +1,14 @@
 //! Page tokens. Clients treat them as opaque.
 //!
 //! A token is a byte for the direction, a checksum of the request's range, and the last key that
-//! was read. The module of Balsa 0.5.0 returns tokens without a checksum, and with other first
-//! bytes. These stay valid, so that a list continues across an upgrade.
+//! was read.
 
 use balsa_sdk::{Bytes, Range, Status};
 
 use crate::key;
 
 /// First bytes of a token, in ascending and in descending order.
-const CHECKED: [u8; 2] = [3, 4];
-const UNCHECKED: [u8; 2] = [1, 2];
+const DIRECTIONS: [u8; 2] = [3, 4];
 
 /// What a token belongs to.
 pub(crate) struct Query<'a> {
@@ -31,11 +29,10 @@ impl<'a> Query<'a> {
 
     /// The rest of `range` after the page that returned `token`.
     pub(crate) fn behind(&self, range: Range, token: &[u8]) -> Result<Range, Status> {
-        let key = match token {
-            [] => return Ok(range),
-            [first, key @ ..] if *first == UNCHECKED[usize::from(self.reverse)] => Some(key),
-            _ => token.strip_prefix(&self.head()),
-        };
+        if token.is_empty() {
+            return Ok(range);
+        }
+        let key = token.strip_prefix(&self.head());
         match key.map(key::bound).transpose()? {
             Some(last) if range.contains(&last) => Ok(range.behind(&last)),
             _ => Err(Status::invalid_argument("page_token is for another range or direction")),
@@ -51,7 +48,7 @@ impl<'a> Query<'a> {
                 bound.iter().map(|byte| u32::from(*byte)).fold(mix(hash, bound.len() as u32), mix);
         }
 
-        let mut head = [CHECKED[usize::from(self.reverse)]; 5];
+        let mut head = [DIRECTIONS[usize::from(self.reverse)]; 5];
         head[1..].copy_from_slice(&hash.to_le_bytes());
         head
     }

@@ -69,7 +69,8 @@ pub struct Module {
 impl Module {
     /// The `name` in the project's settings, or else that of its `package`.
     pub const fn name(&self, package: &'static str) -> &'static str {
-        // `Module.edition` in module.proto, a constant that the generator writes first.
+        // Code that 0.6.0 has generated begins with this field. If that hid the name, the module
+        // would get another name, and not find its rows.
         const EDITION: u8 = 15 << 3;
         const NAME: u8 = (2 << 3) | 2;
         let ([EDITION, _, NAME, len, rest @ ..] | [NAME, len, rest @ ..]) = self.metadata else {

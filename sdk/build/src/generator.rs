@@ -16,8 +16,6 @@ pub(crate) struct Generator {
     pub(crate) called: Vec<String>,
     /// The content of the module's custom section.
     pub(crate) metadata: Vec<u8>,
-    /// Whether `metadata` has the module's name.
-    pub(crate) has_name: bool,
     /// With the options that are extensions.
     pub(crate) pool: DescriptorPool,
     pub(crate) names: Names,
@@ -44,13 +42,6 @@ impl ServiceGenerator for Generator {
             self.table.listing(),
             self.metadata.escape_ascii()
         ));
-        // This has no effect, but without it `generate --check` would fail in projects of 0.5.0.
-        if self.has_name {
-            code.push_str(
-                "#[allow(dead_code)]\n\
-                 const NAME_NEEDS_BALSA_MODULE_UPGRADE: &str = BALSA_MODULE.name(\"\");\n",
-            );
-        }
     }
 }
 

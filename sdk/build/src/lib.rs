@@ -132,7 +132,6 @@ pub fn generate_api(project: &Path, out_dir: &Path, sdk_version: &str) -> Result
 fn write(settings: &Settings, compiled: Compiled, out_dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let Compiled { pool, mut descriptors, described, table, called, metadata, read, .. } = compiled;
     let metadata = metadata::with_name(metadata, settings.name.as_ref());
-    let metadata = metadata::with_edition(metadata);
 
     let files = &mut descriptors.file;
     let is_served = |service: &str| table.service(service).is_some();
@@ -151,8 +150,7 @@ fn write(settings: &Settings, compiled: Compiled, out_dir: &Path) -> Result<Vec<
     let modules = files.iter().map(|it| Module::from_protobuf_package_name(it.package()));
     let written: BTreeSet<_> = modules.map(|module| module.to_file_name_or("_")).collect();
 
-    let has_name = settings.name.is_some();
-    let generator = Generator { table, called, metadata, has_name, pool, names: names.clone() };
+    let generator = Generator { table, called, metadata, pool, names: names.clone() };
     fs::create_dir_all(out_dir).map_err(Error::Generate)?;
     config
         .out_dir(out_dir)

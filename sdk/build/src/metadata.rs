@@ -11,8 +11,6 @@ use crate::table::{Method, Table};
 const ABI: u32 = 1;
 /// The SDK of this release has the same version as this crate.
 pub(crate) const SDK_VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Field 15, `edition`, with the value 4.
-const EDITION: [u8; 2] = [15 << 3, 4];
 
 /// `balsa.module.v1.Module`
 #[derive(Clone, PartialEq, Message)]
@@ -63,10 +61,4 @@ pub(crate) fn with_name(metadata: Vec<u8>, name: Option<&String>) -> Vec<u8> {
     let mut field = Vec::new();
     name.into_iter().for_each(|name| prost::encoding::string::encode(2, name, &mut field));
     [field, metadata].concat()
-}
-
-/// Puts field 15 first, where `export!` expects it. Without the field, a node of 0.5.0 would
-/// activate a module that fails its trial, and an SDK of 0.5.0 would only warn of misuse.
-pub(crate) fn with_edition(metadata: Vec<u8>) -> Vec<u8> {
-    [&EDITION, &metadata[..]].concat()
 }

@@ -76,7 +76,7 @@ impl Settings {
             };
             match key.as_str() {
                 "name" => settings.name = Some(check_name(value).map_err(wrong)?),
-                // Projects of 0.5.0 have it.
+                // Only the TypeScript SDK's check of stored keys reads it.
                 "edition" => {}
                 "queries" => settings.queries = list()?,
                 "protos" => settings.protos = list()?,

@@ -59,8 +59,7 @@ pub fn generate(
     }
     let web = web::Web(&code).to_string();
     let code = code.to_string();
-    let Compiled { metadata, all, .. } = compiled;
-    let mut metadata = crate::metadata::with_edition(metadata);
+    let Compiled { mut metadata, all, .. } = compiled;
     string::encode(2, settings.name.as_ref().unwrap_or(name), &mut metadata);
     string::encode(3, version, &mut metadata);
     let descriptors = all.encode(&BTreeSet::new());

@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::clients::{is_forgotten, pause, was_not_applied};
 use crate::cluster::CLIENT_PORT;
+use crate::faults;
 use crate::module::{SCRAP, Scrap, request};
 use crate::report::{count, fail};
 use crate::world::World;
-use crate::{faults, versions};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 /// Rows of a round. Together they outweigh the books of most seeds.

@@ -171,9 +171,10 @@ fn an_edition_in_rust_is_ignored() {
 fn generated_code_names_the_version_of_the_copy_until_the_upgrade() {
     let project = Project::new();
     let new = project.files();
-    project.stamp_release(7);
+    project.stamp_release(8);
+    project.edit("balsa-sdk/copy.toml", |stamp| format!("version = '0.6.0'\n{stamp}"));
     project.edit("src/proto/shop.v1.rs", |code| {
-        code.replace(concat!("balsa-sdk ", env!("CARGO_PKG_VERSION")), "balsa-sdk 0.5.0")
+        code.replace(concat!("balsa-sdk ", env!("CARGO_PKG_VERSION")), "balsa-sdk 0.6.0")
     });
     project.run(&["generate", "--check"]).exits(Exit::Ok);
 
@@ -184,9 +185,9 @@ fn generated_code_names_the_version_of_the_copy_until_the_upgrade() {
 #[test]
 fn a_copy_that_is_too_old_for_the_generator_must_be_upgraded() {
     let stamped = Project::new();
-    stamped.stamp_release(6);
+    stamped.stamp_release(7);
     let unstamped = Project::new();
-    for file in ["balsa-sdk/copy.toml", "balsa-sdk/src/outlined.rs"] {
+    for file in ["balsa-sdk/copy.toml", "balsa-sdk/src/fields.rs"] {
         fs::remove_file(unstamped.path(file)).unwrap();
     }
 
@@ -201,26 +202,14 @@ fn a_copy_that_is_too_old_for_the_generator_must_be_upgraded() {
 }
 
 #[test]
-fn an_upgrade_that_could_change_stored_keys_stops_until_the_author_has_migrated() {
-    for (settings, version) in [
-        ("", "0.5.0"),
-        (r#""edition": 1"#, "0.5.0"),
-        (r#""edition": 2"#, "0.4.0"),
-        // This SDK does not read the setting.
-        (r#""edition": 4"#, "0.3.0"),
-        // Another project shares the copy, and has upgraded it.
-        ("", "0.6.0"),
-    ] {
-        let project = Project::older_in_typescript(settings, version);
-        for arguments in [&[][..], &["--force"]] {
-            let error = project.refusal(arguments, Exit::No);
-            assert!(error.contains("toLocaleString") && error.contains("balsa.since=0.6.0"));
-        }
-        project.run(&["generate", "--check"]).exits(Exit::Ok);
-
-        project.write("package.json", &Project::in_language("ts").read("package.json"));
-        project.run(&["upgrade"]).exits(Exit::Ok);
+fn an_edition_that_the_old_sdk_has_ignored_stops_an_upgrade() {
+    let project = Project::older_in_typescript(r#""edition": 4"#, "0.3.0");
+    for arguments in [&[][..], &["--force"]] {
+        assert!(project.refusal(arguments, Exit::No).contains("npm pkg delete balsa.edition"));
     }
+
+    project.edit("package.json", |text| text.replace(r#""edition": 4"#, ""));
+    project.run(&["upgrade"]).exits(Exit::Ok);
 }
 
 #[test]
@@ -235,21 +224,12 @@ fn a_project_in_typescript_with_edition_3_or_4_upgrades_with_its_manifest_unchan
 }
 
 #[test]
-fn an_older_sdk_does_not_build_a_project_that_has_todays_keys() {
-    let project = Project::in_language("ts");
-    project.write("node_modules/balsa-sdk/package.json", r#"{"version":"0.5.0"}"#);
-    let error = project.run(&["build"]).exits(Exit::Usage).err;
-    assert!(error.contains("needs balsa-sdk 0.6.0 or newer"), "{error}");
-}
-
-#[test]
-fn a_wrong_value_of_since_is_named() {
-    for value in [r#""0.5.0""#, "0.6", "true", "null"] {
-        let project = Project::older_in_typescript(&format!(r#""since": {value}"#), "0.5.0");
-        let generated = project.run(&["generate"]).exits(Exit::Usage).err;
-        for error in [generated, project.refusal(&[], Exit::Usage)] {
-            assert!(error.contains(r#"`since` in "balsa" must be "0.6.0""#), "{error}");
-        }
+fn an_sdk_that_could_store_other_keys_builds_no_project() {
+    for settings in [SINCE, "", r#""edition": 4"#] {
+        let project = Project::older_in_typescript(settings, "0.5.0");
+        project.write("node_modules/balsa-sdk/package.json", r#"{"version":"0.5.0"}"#);
+        let error = project.run(&["build"]).exits(Exit::Usage).err;
+        assert!(error.contains("needs balsa-sdk 0.6.0 or newer"), "{error}");
     }
 }
 

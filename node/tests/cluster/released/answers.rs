@@ -80,7 +80,8 @@ impl Project {
     /// Builds `old.wasm` with the release, and `unchanged.wasm` with this binary and the same SDK.
     async fn build_before_the_upgrade(&self) {
         self.build(&self.released, "old.wasm").await;
-        self.run(current(), &["generate", "--check"], 0).await;
+        // The changelog has this step, because the generated metadata has changed.
+        self.run(current(), &["generate"], 0).await;
         self.build(current(), "unchanged.wasm").await;
     }
 
@@ -203,18 +204,4 @@ async fn a_project_in_typescript_deploys_and_keeps_its_answers() {
     let Some(project) = project_in_typescript("replies").await else { return };
     let _turn = turn().await;
     project.assert_it_deploys_and_keeps_its_answers("Replies", TYPESCRIPT_CASES).await;
-}
-
-#[tokio::test]
-async fn a_project_in_typescript_without_an_edition_keeps_its_keys() {
-    let Some(project) = project_in_typescript("keys").await else { return };
-    let _turn = turn().await;
-    project.edit("package.json", r#""edition": 4"#, "");
-
-    let error = project.run(current(), &["upgrade"], 1).await;
-    assert!(error.contains("could change keys"), "{error}");
-
-    project.build_before_the_upgrade().await;
-    let cases = ["dates", "numbers", "texts", "ties"].map(|name| format!("{name:?}\n")).concat();
-    project.assert_same_answers(&cases, "unchanged.wasm").await;
 }

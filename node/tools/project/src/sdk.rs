@@ -22,11 +22,10 @@ use crate::{Error, file_error};
 const RELEASE: i64 = 9;
 /// The version of this binary's SDK.
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The first release whose SDK in Rust compiles the generated code, and its version.
-const OLDEST_RELEASE: i64 = 7;
-const OLDEST_VERSION: &str = "0.5.0";
-/// The generated code needs this file, which tells the age of a copy without a stamp.
-const NEEDED_FILE: &str = "src/outlined.rs";
+/// The first release whose SDK in Rust runs the generated code as it is meant.
+const OLDEST_RELEASE: i64 = 8;
+/// That release has added this file, which so tells the age of a copy without a stamp.
+const NEEDED_FILE: &str = "src/fields.rs";
 const STAMP: &str = "copy.toml";
 /// A file while it is written.
 const DRAFT: &str = ".draft";
@@ -67,8 +66,8 @@ impl Stamp {
             .filter_map(|(path, hash)| Some((path.clone(), hash.as_str()?.to_owned())));
         Some(Self {
             release: file.get(&["release"])?.as_integer()?,
-            // Stamps of that release do not say it.
-            version: file.text(&["version"]).unwrap_or(OLDEST_VERSION).into(),
+            // Only the stamp of a copy that is too old lacks it.
+            version: file.text(&["version"]).unwrap_or_default().into(),
             hashes: hashes.collect(),
         })
     }

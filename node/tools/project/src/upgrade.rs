@@ -6,7 +6,7 @@ use super::generate::{CODE, Code};
 use super::language::Language;
 use super::manifest::Manifest;
 use super::sdk::{SdkCopy, VERSION};
-use super::typescript::{Package, stored_keys};
+use super::typescript::{Package, old_sdks};
 use crate::{Error, file_error, shown};
 
 /// What an upgrade has done.
@@ -29,7 +29,7 @@ pub struct Upgraded {
 /// `directory` would type them.
 pub fn upgrade(project: &Path, force: bool, directory: &Path) -> Result<Upgraded, Error> {
     if Language::of(project)? == Language::TypeScript {
-        stored_keys::check_upgrade(&Package::read(project)?)?;
+        old_sdks::check_upgrade(&Package::read(project)?)?;
     }
 
     let copy = SdkCopy::of(project)?;

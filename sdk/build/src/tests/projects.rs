@@ -83,16 +83,15 @@ fn the_code_names_the_version_of_the_projects_sdk() {
 }
 
 #[test]
-fn each_module_has_edition_4_whatever_its_settings_say() {
+fn the_setting_edition_changes_no_metadata() {
     let package = (&"shop".to_owned(), &"1.0.0".to_owned());
-    for settings in ["", "edition = 1", "edition = 3", "edition = 4"] {
+    let generated = |settings: &str| {
         let crate_ = shop(settings, SHOP).unwrap();
-        assert!(crate_.text("shop.v1.rs").contains(r#"metadata: b"x\x04\x08"#), "{settings}");
-
         let settings = settings.parse().unwrap();
         let made = crate::typescript::generate(crate_.protos.path(), package, &settings).unwrap();
-        assert!(made.metadata.starts_with(b"x\x04\x08"), "{settings}");
-    }
+        (crate_.text("shop.v1.rs"), made.metadata)
+    };
+    assert_eq!(generated("edition = 4"), generated(""));
 }
 
 #[test]
@@ -162,7 +161,7 @@ fn maps_in_options_give_the_same_code_each_time() {
 fn the_settings_can_give_the_module_another_name_than_that_of_its_package() {
     let crate_ = shop("name = 'till'", SHOP).unwrap();
     let code = crate_.text("shop.v1.rs");
-    assert!(code.contains(r#"metadata: b"x\x04\x12\x04till\x08"#), "{code}");
+    assert!(code.contains(r#"metadata: b"\x12\x04till\x08"#), "{code}");
     assert!(code.contains("BALSA_MODULE.name("), "{code}");
 
     let package = (&"shop".to_owned(), &"1.0.0".to_owned());

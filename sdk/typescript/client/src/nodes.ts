@@ -41,10 +41,6 @@ export class Nodes {
     this.options = options;
     this.timeoutMs = positive("timeoutMs", options.timeoutMs ?? 30_000);
     this.#attemptMs = positive("attemptMs", options.attemptMs ?? 5000);
-    // Types do not stop a caller in JavaScript, whose commands would overtake each other.
-    if ("ordered" in options && options.ordered && !options.reliable) {
-      throw new TypeError("there is no option `ordered`; `reliable: true` keeps commands in order");
-    }
     if (new Headers(options.headers).has("idempotency-key")) {
       throw new TypeError("an idempotency-key belongs in the headers of one call");
     }

@@ -229,8 +229,3 @@ test("a command that waits holds up none", async () => {
   const change = optimistic(Totals.method.get, () => {});
   await expect(waiting.add(request, change)).rejects.toThrow("cannot have an optimistic update");
 });
-
-test("a caller in JavaScript who asks for `ordered` is told of `reliable`", () => {
-  const options = { ordered: true } as ClusterOptions;
-  expect(() => user(nodes.urls, options)).toThrow("`reliable: true` keeps commands in order");
-});

@@ -1,7 +1,6 @@
 // @ts-check
 // Stops the build of a project whose stored keys may have the results of an earlier SDK. The check
 // is in the SDK, because npm can update the SDK while `balsa` stays as it is.
-// `balsa module upgrade` has the same rule, in stored_keys.rs.
 
 import { readFileSync } from "node:fs";
 

@@ -67,14 +67,9 @@ class Shop(NamedTuple):
 
 
 def build(binary: str, language: str, project: Path) -> str:
-    """Returns the path of the .wasm file. With the SDK of 0.5.0, the sum decodes whole rows."""
+    """Returns the path of the .wasm file."""
     say(f"building the module shop in {language}")
     create(binary, language, project, PROTO, [SOURCES[language]])
-    if language == "Rust" and not (project / "balsa-sdk/src/fields.rs").exists():
-        source = project / "src/lib.rs"
-        whole = "map(|entry| entry.map(|(id, order)| (id, order.total)))"
-        code = source.read_text().replace("select(fields!(Order { total }))", whole)
-        source.write_text(code.replace(", fields};", "};"))
     install_packages(language, project)
     return str(shutil.copy(build_project(binary, project), project / "shop.wasm"))
 

@@ -34,9 +34,9 @@ pub(super) struct Snapshot<'a> {
     /// The texts that declare callees and targets.
     pub(super) marks: &'a [u8],
     /// What a test host needs to name the functions in a profile.
-    pub(super) frames: Option<Vec<u8>>,
+    pub(super) frames: &'a [u8],
     /// The literals of the author's code, for the search for bugs.
-    pub(super) constants: Option<Vec<u8>>,
+    pub(super) constants: &'a [u8],
 }
 
 impl Snapshot<'_> {
@@ -169,9 +169,8 @@ pub(super) fn module(runtime: &[u8], snapshot: &Snapshot<'_>) -> Result<Vec<u8>,
     module.section(&data(snapshot.memory, stack_bytes)).section(&hidden_names(functions));
     let flags = snapshot.listed("section").map(|name| (name, &[0][..]));
     let texts = [("balsa.module", snapshot.metadata), ("balsa.marks", snapshot.marks)];
-    let frames = snapshot.frames.as_deref().map(|data| ("balsa.frames", data));
-    let constants = snapshot.constants.as_deref().map(|data| ("balsa.constants", data));
-    for (name, data) in flags.chain(texts).chain(frames).chain(constants) {
+    let for_tools = [("balsa.frames", snapshot.frames), ("balsa.constants", snapshot.constants)];
+    for (name, data) in flags.chain(texts).chain(for_tools) {
         module.section(&CustomSection { name: name.into(), data: data.into() });
     }
     Ok(module.finish())

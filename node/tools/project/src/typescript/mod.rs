@@ -5,8 +5,8 @@
 //! keep their SDK, so those files keep their meaning.
 
 mod link;
+pub(super) mod old_sdks;
 mod reachable;
-pub(super) mod stored_keys;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -68,7 +68,6 @@ impl Package {
         let mut settings = self.root.get("balsa").cloned();
         if let Some(Value::Object(settings)) = &mut settings {
             settings.remove("web");
-            stored_keys::check_since(self)?;
             settings.remove("since");
             if let Some((key, _)) = settings.iter().find(|(_, value)| value.is_null()) {
                 return Err(
@@ -167,7 +166,7 @@ impl Build {
         let generated = package.generate()?;
         Code::of_typescript(project, &generated)?.write()?;
         let sdk = installed_sdk(project)?;
-        stored_keys::check_build(&package, &sdk)?;
+        old_sdks::check_build(&package, &sdk)?;
         let path = env::var_os(RUNTIME).map_or(sdk.join("runtime.wasm.zst"), PathBuf::from);
         let runtime = binary::expand(fs::read(&path).map_err(file_error("read", &path))?);
         let runtime = runtime.map_err(|why| Error::Runtime { path, why })?;
@@ -183,7 +182,7 @@ impl Build {
         Ok((Self { scratch, file }, node))
     }
 
-    /// The paths that the script has read or looked for. An SDK before 0.5.0 does not list them.
+    /// The paths that the script has read or looked for. None if it has not got that far.
     pub(super) fn read(&self) -> Vec<PathBuf> {
         let list = fs::read(self.scratch.path().join("inputs")).unwrap_or_default();
         serde_json::from_slice(&list).unwrap_or_default()
@@ -202,9 +201,8 @@ impl Build {
             metadata: &[read("metadata")?, read("declaration")?].concat(),
             edits: &String::from_utf8_lossy(&edits),
             marks: &read("marks")?,
-            // An older SDK does not write these.
-            frames: read("frames").ok(),
-            constants: read("constants").ok(),
+            frames: &read("frames")?,
+            constants: &read("constants")?,
         };
         let wasm = link::module(&read("runtime")?, &snapshot).map_err(|why| Error::Project {
             path: file.clone(),

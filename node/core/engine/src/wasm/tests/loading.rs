@@ -151,7 +151,7 @@ fn only_a_new_module_that_a_newer_host_may_take_gets_advice() {
         let Rejection::Imports(missing) = &stored else { panic!("{stored}") };
         assert_eq!(missing.may_be_of_a_newer_release(), may_be_newer, "{imports}");
 
-        let shown = Module::load_new(&engine(), &wasm).unwrap_err().to_string();
+        let shown = Module::load_new(engine(), &wasm).unwrap_err().to_string();
         let advice = shown.strip_prefix(&stored.to_string()).unwrap();
         assert_eq!(!advice.is_empty(), may_be_newer, "{shown}");
     }
