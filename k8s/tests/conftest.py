@@ -41,8 +41,9 @@ def rendered_with(overlay, *components):
 
 @pytest.fixture(scope="session")
 def released(tmp_path_factory):
-    """The directory k8s of release 0.5.0."""
-    command = ["git", "archive", "16e79e1afa97b8e4b0f5a0d832ea119b3c35673f", "k8s"]
+    """The directory k8s of the newest release."""
+    commit = (ROOT / ".ci/releases").read_text().splitlines()[-1].split()[0]
+    command = ["git", "archive", commit, "k8s"]
     archive = subprocess.run(command, cwd=ROOT, capture_output=True)
     if archive.returncode != 0:
         pytest.skip("without the history")

@@ -13,8 +13,6 @@ AGAINST_PRUNING = {
     "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
     "kustomize.toolkit.fluxcd.io/prune": "disabled",
 }
-# Users of a kustomization that we have deleted move to this one.
-SUCCESSORS = {"overlays/backup": "overlays/nightly-backup"}
 
 
 def claims(objects):
@@ -36,7 +34,7 @@ def test_an_upgrade_with_pruning_keeps_the_claims(released):
         for name, claim in claims(rendered(file.parent)).items():
             checked.add(name)
             if not is_never_pruned(claim):
-                assert name in claims(rendered(SUCCESSORS.get(overlay, overlay))), overlay
+                assert name in claims(rendered(overlay)), overlay
     assert checked == {"balsa-backups", "data-balsa-0"}
 
 

@@ -117,9 +117,10 @@ def test_one_upgrade_can_remove_servers(upgrade):
     assert ran.returncode == 0, ran.stderr
 
 
-@pytest.mark.parametrize("options", [[], ["--set=rollout.enabled=true"]])
+@pytest.mark.parametrize("options", [[], ["--set=rollout.enabled=true,partition=3"]])
 def test_the_stored_values_of_the_last_release_roll_out(released, tmp_path, options):
     # With --reuse-values, the defaults that Helm has stored replace those of the new chart.
+    # They can include `rollout` and `partition`, which each upgrade since 0.5.0 has passed on.
     chart = shutil.copytree(CHART, tmp_path / "balsa")
     shutil.copy(released / "helm/balsa/values.yaml", chart)
     objects = installed(*options, chart=chart)

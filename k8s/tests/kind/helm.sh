@@ -41,7 +41,9 @@ case_upgrade() {
             env -u BALSA_CREDENTIALS BALSA_ENDPOINTS=old-balsa:6000 "$@"
     }
     chart=$("$scratch/k8s/helm/package" "$scratch")
-    upgrade --install --wait \
+    # The other cluster's client lacks this cluster's CA.
+    printf '%s\n' '[tls]' 'clients = "off"' 'peers = "off"' >"$scratch/old.toml"
+    upgrade --install --wait --set-file "config=$scratch/old.toml" --set tls.provision=false \
         --set "image.repository=$REGISTRY/balsa,image.tag=released,client.enabled=false"
     start_writer upgrade
     watch_readiness

@@ -170,7 +170,8 @@ fetch_released() {
     .ci/image "$previous" "$REGISTRY/balsa:released"
     docker push --quiet "$REGISTRY/balsa:released" >/dev/null
 }
-# Runs the cluster of the newest release, with its manifests, and without certificates.
+# Runs an open cluster of the newest release, with its manifests. A cluster is open if it has begun
+# without TLS.
 start_released() {
     fetch_released
     script deleteS.sh --volumes
@@ -181,6 +182,7 @@ start_released() {
     sed -i '/^\[\[allow]]$/,/^call = /d' "$CHECKOUT/k8s/base/balsa.toml"
     update_files
     eventually "the client has lost the CA" client test ! -e "$CA"
+    sed -Ei 's/^(clients|peers) = "optional"/\1 = "off"/' "$scratch/k8s/base/balsa.toml"
     # The client stays, because the writer runs there.
     kubectl kustomize "$scratch/k8s/base" |
         sed "s|image: balsa:.*|image: $REGISTRY/balsa:released|" |

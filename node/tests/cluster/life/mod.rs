@@ -11,6 +11,7 @@ mod club;
 mod gifts;
 mod model;
 mod nodes;
+mod old_data;
 mod old_keys;
 mod online;
 mod repeats;

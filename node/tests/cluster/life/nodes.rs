@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use balsa_client::{Call, Read};
-use balsa_consensus::config::HOLD;
 use prost::Message;
 
 use super::club::{self, FOUNDERS, Member, Members, path};
+use super::old_data::start_with_old_module;
 use crate::access::rules::allow;
 use crate::fixtures::operator::{decided, refused};
 use crate::harness::{Act, Cluster, File, Ran, Setup, Target, balsa, until};
@@ -18,38 +18,6 @@ pub(super) fn files(wasm: &[u8]) -> [File<'_>; 1] {
 
 pub(super) fn setup<'a>(files: &'a [File<'a>], security: &'a str) -> Setup<'a> {
     Setup { replicas: 1, security, modules: Some(files), ..Setup::default() }
-}
-
-/// The last apply version whose modules make idempotency keys from positions, and whose imports
-/// record no migrations.
-const OLD_VERSION: &str = "11";
-
-/// Starts nodes that write data of [`OLD_VERSION`], which only a released binary still can. `None`:
-/// the test is skipped.
-pub(super) async fn start_old(setup: Setup<'_>) -> Option<Cluster> {
-    let release = std::env::var_os("BALSA_PREVIOUS_BINARY").filter(|path| !path.is_empty());
-    let Some(release) = release else {
-        balsa_skip::skipped("the binary of a release");
-        return None;
-    };
-
-    let mut cluster = Cluster::stopped(setup).await;
-    for node in &mut cluster.nodes {
-        node.program = Some(release.clone().into());
-        node.environment.push((HOLD, OLD_VERSION.into()));
-    }
-    cluster.start_all();
-    cluster.ready().await;
-    Some(cluster)
-}
-
-/// Stops all nodes. Their next start is with today's binary, and without a pin.
-pub(super) async fn stop_for_upgrade(cluster: &mut Cluster) {
-    for node in &mut cluster.nodes {
-        node.kill().await;
-        node.program = None;
-        node.environment.retain(|(name, _)| *name != HOLD);
-    }
 }
 
 pub(super) async fn on_socket(cluster: &Cluster, line: &str) -> Ran {
@@ -147,28 +115,6 @@ async fn old_rows_come_back_converted(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn a_position_without_migrations_is_refused_once_the_active_version_has_migrated() {
-    let [_, euros, in_cents] = club::versions(club::FOR_HELD);
-    let files = files(&euros);
-    let Some(cluster) = &mut start_old(setup(&files, "")).await else { return };
-    let dir = cluster.dir().to_owned();
-    let write = |name, text: &[u8]| fs::write(dir.join(name), text).unwrap();
-    let import = "import club members.csv --no-counter";
-
-    write("members.csv", csv(1..=50, 0).replace("m50", "m49").as_bytes());
-    says(cluster, import, 5, "another entry").await;
-    write("v3.wasm", &in_cents);
-    says(cluster, "module push v3.wasm", 0, "").await;
-    assert_eq!(until("it serves", async || cents(cluster, "m1").await).await, 1200);
-
-    stop_for_upgrade(cluster).await;
-    cluster.start_all();
-    cluster.ready().await;
-    write("members.csv", csv(1..=50, 0).as_bytes());
-    says(cluster, import, 2, "before the migration `cents`").await;
-}
-
-#[tokio::test]
 async fn without_room_for_a_rehearsal_the_odd_row_is_corrected_later() {
     let [_, euros, in_cents] = club::versions("rust");
     let files = files(&euros);
@@ -207,7 +153,7 @@ async fn after_a_restore_an_operator_decides_about_the_effects_of_overdue_timers
 #[tokio::test]
 async fn an_operator_decides_about_overdue_timers_of_a_backup_with_the_old_scheme_of_keys() {
     let [wasm, ..] = club::versions(club::FOR_HELD);
-    let Some(cluster) = start_old(setup(&files(&wasm), "")).await else { return };
+    let cluster = start_with_old_module(setup(&files(&wasm), ""), &wasm).await;
     let pushed = restore_and_push(cluster).await;
     assert!(pushed.contains("name each key"), "{pushed}");
 }
@@ -226,7 +172,7 @@ async fn restore_and_push(mut cluster: Cluster) -> String {
     // Without their target, the timers fail, and so are still in the backup.
     let (sent, dropped) = (join(&cluster, "ann").await, join(&cluster, "bob").await);
     says(&cluster, "backup night.backup", 0, "").await;
-    stop_for_upgrade(&mut cluster).await;
+    cluster.nodes[0].kill().await;
     cluster.nodes[0].lose_volume();
 
     let target = format!(

@@ -8,7 +8,8 @@ use prost::Message;
 use serde_json::Value;
 
 use super::club::{self, Member, Members, path};
-use super::nodes::{files, on_socket, says, setup, start_old, stop_for_upgrade};
+use super::nodes::{files, on_socket, says, setup};
+use super::old_data::start_with_old_module;
 use crate::harness::{Act, Cluster, Setup, Target, balsa, program, until};
 
 #[derive(Clone, Copy, PartialEq)]
@@ -74,14 +75,14 @@ async fn only_unnamed_effects_of_overdue_timers_await_approval(way: Way) {
     let [wasm, ..] = club::versions(club::FOR_HELD);
     let files = files(&wasm);
     let replicas = if way == Way::Recovery { 2 } else { 1 };
-    let Some(mut cluster) = start_old(Setup { replicas, ..setup(&files, "") }).await else {
-        return;
-    };
+    let mut cluster = start_with_old_module(Setup { replicas, ..setup(&files, "") }, &wasm).await;
 
     // Without their target the timers fail, and so stay overdue.
     let member = join(&cluster).await;
     let command = prepare(&cluster, way).await;
-    stop_for_upgrade(&mut cluster).await;
+    for node in &mut cluster.nodes {
+        node.kill().await;
+    }
     if way != Way::Recovery {
         cluster.nodes[0].lose_volume();
     }

@@ -278,7 +278,7 @@ async fn a_wrong_hold_is_rejected_before_anything_is_converted() {
     let meta = "version = 2\nname = \"balsa-0\"\nnode_id = \"c7419cd70bfa362e\"\n";
     fs::create_dir_all(&node.data_dir).unwrap();
     fs::write(node.data_dir.join("node.meta"), meta).unwrap();
-    for value in ["true", "", "99", "12"] {
+    for value in ["true", "", "99", "13"] {
         node.environment = vec![(HOLD, value.into())];
         node.start();
         assert_eq!(node.exited().await.code(), Some(2));
