@@ -21,7 +21,7 @@ const VALUE_BYTES: usize = 200;
 const LARGE_VALUE_BYTES: usize = 64 * 1024;
 
 /// The members that a majority agrees on, by name, once they are these voters and no learner.
-async fn voters(cluster: &Cluster, names: &[&str]) -> Vec<ClusterMember> {
+pub(crate) async fn voters(cluster: &Cluster, names: &[&str]) -> Vec<ClusterMember> {
     until(&format!("the members are {names:?}, all of them voters"), async || {
         let node = cluster.running().next()?;
         let members = node.client().members().await.ok()?.members;

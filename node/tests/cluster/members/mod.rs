@@ -5,7 +5,7 @@ mod bootstrap;
 pub(crate) mod clocks;
 mod containers;
 mod failover;
-mod joining;
+pub(crate) mod joining;
 mod minority;
 pub(crate) mod moves;
 mod restarts;
