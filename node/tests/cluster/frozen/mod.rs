@@ -4,6 +4,7 @@
 //! what the data holds. These tests need neither those binaries nor the history.
 
 mod data;
+mod deployments;
 
 use std::fs;
 
