@@ -1,7 +1,8 @@
 //! The recent requests of each method, so that a review can try a method that nobody calls now.
 //!
-//! Requests are users' data, so a sample is only in memory. A busy method does not displace the
-//! requests of other methods, and a request that repeats does not displace other requests.
+//! Requests are users' data, so a sample is only in memory, and a restarted node refills it from
+//! its log. A busy method does not displace the requests of other methods, and a request that
+//! repeats does not displace other requests.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -57,22 +58,47 @@ pub struct Selection(Vec<(u64, Arc<str>, Arc<[u8]>)>);
 impl Sample {
     /// Keeps a request of `method`, in place of its oldest one if there is no room.
     pub fn offer(&mut self, method: &str, caller: Caller<'_>, request: &[u8]) {
-        encode(caller, request, &mut self.buffer);
-        let hash = xxh3_64(&self.buffer);
+        let mut encoded = std::mem::take(&mut self.buffer);
+        encode(caller, request, &mut encoded);
+        self.keep(method, &encoded, 1, Some(Instant::now()));
+        self.buffer = encoded;
+    }
+
+    /// Adds the requests of a sample that has ended before this one began.
+    pub fn prepend(&mut self, mut earlier: Self) {
+        earlier.methods.values_mut().for_each(|requests| requests.last_offer = None);
+        let later = std::mem::replace(self, earlier);
+
+        let mut all = Vec::new();
+        for (method, requests) in &later.methods {
+            all.extend(requests.oldest_first.iter().map(|request| (method, requests, request)));
+        }
+        all.sort_by_key(|(.., request)| request.number);
+        for (method, requests, request) in all {
+            let times = requests.counts[&request.hash];
+            self.keep(method, &request.encoded, times, requests.last_offer);
+        }
+    }
+
+    /// Keeps a request that was offered so many `times`.
+    fn keep(&mut self, method: &str, encoded: &[u8], times: u32, last_offer: Option<Instant>) {
+        debug_assert!(times > 0, "a count of 0 stands for a request that is not kept");
+        let hash = xxh3_64(encoded);
         let requests = match self.methods.get_mut(method) {
             Some(requests) => requests,
             None => self.methods.entry(method.to_owned()).or_default(),
         };
 
-        requests.last_offer = Some(Instant::now());
+        requests.last_offer = last_offer;
         let count = requests.counts.entry(hash).or_default();
-        *count = count.saturating_add(1);
-        if *count > 1 {
+        let is_known = *count > 0;
+        *count = count.saturating_add(times);
+        if is_known {
             return;
         }
 
         self.kept += 1;
-        let request = Request { number: self.kept, hash, encoded: self.buffer[..].into() };
+        let request = Request { number: self.kept, hash, encoded: encoded.into() };
         self.bytes += request.memory();
         requests.bytes += request.memory();
         requests.oldest_first.push_back(request);
@@ -250,6 +276,25 @@ mod tests {
         sample.retain(|method| method == "/small");
         assert_eq!(requests(&sample, "/small", true), ["a"]);
         assert!(sample.bytes < 200);
+    }
+
+    #[test]
+    fn earlier_requests_come_first_and_displace_no_later_one() {
+        let mut earlier = Sample::default();
+        offer(&mut earlier, "/rare", "both");
+        offer(&mut earlier, "/old", "once");
+        (0..1_000).for_each(|number| offer(&mut earlier, "/busy", number));
+
+        let mut sample = Sample::default();
+        ["new", "both", "new"].iter().for_each(|request| offer(&mut sample, "/rare", request));
+        (1_000..1_600).for_each(|number| offer(&mut sample, "/busy", number));
+        sample.prepend(earlier);
+
+        let last: Vec<_> = (600..1_600).map(|number| number.to_string()).collect();
+        assert_eq!(requests(&sample, "/busy", true), last);
+        assert_eq!(requests(&sample, "/rare", true), ["both", "both", "new", "new"]);
+        let has_clients = |method| sample.last_offer(|other| other == method).is_some();
+        assert_eq!(["/old", "/rare"].map(has_clients), [false, true]);
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod lifecycle;
 mod open;
 mod outages;
 mod quorum;
+mod refill;
 mod restored;
 mod traffic;
 mod volume;

@@ -211,6 +211,7 @@ impl Opened {
         let quorum = Quorum::new(&cluster, &applied, &lifecycle);
         let volume = Volume::new(config, disks, log, applier, receiver, scratch_files);
         let waiting = Waiting::new(&applied, &lifecycle);
+        fatal.spawn("refill_traffic", traffic.clone().refill());
         Ok(Base {
             cluster,
             applied,
@@ -235,7 +236,7 @@ impl Opened {
         meta.raise_version()?;
         let (mut machine, announced) =
             open_state(config, engine.clone(), &disks, &log_store.handle(), fatal)?;
-        let traffic = Traffic::of(&mut machine);
+        let traffic = Traffic::of(&mut machine, log_store.handle());
         let (config, fatal) = (config.clone(), fatal.clone());
         Ok(Self {
             config,

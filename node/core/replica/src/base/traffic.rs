@@ -1,12 +1,14 @@
 //! The requests that this node remembers, for the review of a new version.
 //!
-//! Every node remembers the commands that it applies, so a new leader has them too. A query is
-//! remembered only by the node that answers it.
+//! Every node remembers the commands that it applies, so a new leader has them too. After a
+//! restart, a node [reads them from its log](super::refill). A query is remembered only by the node
+//! that answers it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use balsa_consensus::log_store::LogHandle;
 use balsa_engine::policy::Caller;
 use balsa_engine::state_machine::{StateMachine, View};
 use balsa_engine::storage::Txn;
@@ -16,25 +18,63 @@ use balsa_review::compare;
 use balsa_review::{Rewind, Rewinds, Sample, is_login};
 use parking_lot::Mutex;
 
+use super::refill::Refill;
 use crate::service::{Query, Watch};
+
+/// Between two reads of the log after a restart. So they take about a tenth of a core.
+const REFILL_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(crate) struct Traffic {
     commands: Mutex<Sample>,
     queries: Mutex<Sample>,
     rewinds: Mutex<Rewinds>,
+    /// Until `commands` has those before the restart.
+    refill: Mutex<Option<Refill>>,
 }
 
 impl Traffic {
-    /// Remembers the commands that `machine` runs from now on.
-    pub(super) fn of(machine: &mut StateMachine) -> Arc<Self> {
-        let traffic = Arc::new(Self::default());
+    /// Remembers the commands that `machine` runs from now on. Earlier ones are in `log`.
+    pub(super) fn of(machine: &mut StateMachine, log: LogHandle) -> Arc<Self> {
+        let refill = machine.last_applied().map(|last| Refill::new(log, last.index + 1));
+        let traffic = Arc::new(Self { refill: Mutex::new(refill), ..Self::default() });
         let observer = traffic.clone();
         machine.observe_calls(Arc::new(move |call: &Call, module: &Module, txn: &Txn| {
             observer.commands.lock().offer(&call.method, Caller::of(call), &call.request);
             observer.rewinds.lock().offer(call, module, txn);
         }));
         traffic
+    }
+
+    /// Reads the commands before the restart, so slowly that clients do not notice.
+    pub(super) async fn refill(self: Arc<Self>) {
+        // A node that has closed must let go of its log.
+        let weak = Arc::downgrade(&self);
+        drop(self);
+        while let Some(traffic) = weak.upgrade()
+            && traffic.refill_some().await > 0
+        {
+            drop(traffic);
+            tokio::time::sleep(REFILL_PAUSE).await;
+        }
+    }
+
+    /// Reads some of the commands before the restart. Returns how many log entries are left.
+    pub(crate) async fn refill_some(self: &Arc<Self>) -> u64 {
+        if self.refill.try_lock().is_some_and(|refill| refill.is_none()) {
+            return 0;
+        }
+
+        let traffic = self.clone();
+        let read = move || {
+            let mut refill = traffic.refill.lock();
+            let entries_left = refill.as_mut().map_or(0, Refill::read_some);
+            if let Some(done) = refill.take_if(|_| entries_left == 0) {
+                traffic.commands.lock().prepend(done.into_sample());
+            }
+            entries_left
+        };
+        tokio::task::spawn_blocking(read).await.unwrap_or(0)
     }
 
     /// Remembers a client's query, which the server has resolved and permitted.
