@@ -5,13 +5,17 @@ from pathlib import Path
 from conftest import FOLLOW, background, query, section, sh
 from shell import until
 
-# It never ends, so its rehearsal runs out of time, and the push must accept a long pause.
+# It ends only in the review, where all steps have the same log index.
 MIGRATION = """migrations: [migration.inSteps("move", (ctx, token) => {
   const step = (token[0] ?? 0) * 256 + (token[1] ?? 0) + 1;
+  const index = Number(ctx.index() % 65536n);
+  const first = step === 1 ? index : (token[2] ?? 0) * 256 + (token[3] ?? 0);
   if (step === 1) post(ctx, 1n, 5);
   if (step === 299) console.log("stuck");
-  if (step < 300) return Uint8Array.of(step >> 8, step);
-  return token;
+  if (step < 300) return Uint8Array.of(step >> 8, step, first >> 8, first);
+  if (index !== first) return token;
+  post(ctx, 2n, -5);
+  return new Uint8Array();
 })], editable"""
 BALANCES = "SELECT id, balance FROM bank.accounts ORDER BY id"
 
@@ -49,5 +53,5 @@ def test_a_filtered_copy_waits_for_a_migration():
         says("until bank has converted")
         until(lambda: "stuck" in sh("balsa logs"))
         assert query("live", BALANCES) == "1|0\n2|0"
-        push(("return token", "post(ctx, 2n, -5); return new Uint8Array()"))
+        push(("if (index !== first) return token;", ""))
         until(lambda: query("live", BALANCES) == "1|5\n2|-5")

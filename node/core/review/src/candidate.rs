@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use balsa_engine::state_machine::{ScratchFiles, View};
+use balsa_engine::state_machine::{FileWrite, ScratchFiles, View};
 use balsa_engine::wasm::Module;
 use balsa_protocol::command as pb;
 use balsa_protocol::limits::MEMORY_BYTES_MAX;
@@ -38,21 +38,24 @@ pub struct Candidate {
 pub enum Urgency {
     /// Everything is tried.
     Normal,
-    /// With `--skip-trial`. Only the migrations are tried, and the indexes whose keys may change.
+    /// With `--skip-trial`. Only what a rollback cannot undo is tried: migrations and conversions.
+    /// Indexes whose keys may change are compared.
     Hotfix,
-    /// The same, and neither a long pause nor an index rejects the version.
+    /// Only the migrations are tried, and only their failure rejects the version.
     Rollback,
 }
 
 /// How far a review has come.
 #[derive(Debug, Clone, Copy)]
 pub enum Stage<'a> {
-    /// So many rows are in the copy's file.
-    Copying(u64),
+    /// The copy's file is about to grow.
+    Copying(FileWrite),
     /// So many steps of the migrations have run.
     Migrating(u64),
     /// The background work on this collection has read so many rows, in its present phase.
     Working(&'a str, u64),
+    /// The same for a conversion, which must be tried to its end.
+    Converting(&'a str, u64),
     /// So many calls were tried.
     Calling(u64),
     Timers,
@@ -62,8 +65,9 @@ pub enum Stage<'a> {
 }
 
 /// Gets each stage, and whether the review needs room on the disk. It is called very often, and may
-/// wait to slow the review down. An error ends the present step, which is then unchecked. That
-/// text is replicated, so it must not have users' data.
+/// wait to slow the review down. An error ends the present step, which is then unchecked, and an
+/// objection if a rollback cannot undo the step. The error is replicated, so it must not have users'
+/// data.
 pub type Watcher = Arc<dyn Fn(Stage<'_>, bool) -> Result<(), String> + Send + Sync>;
 
 /// What a review may use.
@@ -187,10 +191,13 @@ impl fmt::Debug for Bounds {
 impl fmt::Display for Stage<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Copying(rows) => write!(f, "{rows} rows copied"),
+            Self::Copying(write) => write!(f, "{} rows copied", write.rows),
             Self::Migrating(steps) => write!(f, "{steps} steps of the migrations"),
             Self::Working(collection, rows) => {
                 write!(f, "{rows} rows of the background work on {}", collection.escape_debug())
+            }
+            Self::Converting(collection, rows) => {
+                write!(f, "{rows} rows of the conversion of {}", collection.escape_debug())
             }
             Self::Calling(0) => f.write_str("trying the cluster's own calls"),
             Self::Calling(calls) => write!(f, "{calls} of the cluster's own calls tried"),

@@ -65,5 +65,6 @@ fn has_failed_on_a_call(trial: &Trial) -> bool {
 }
 
 pub fn is_of_a_call(kind: TrialFindingKind) -> bool {
-    matches!(kind, TrialFindingKind::Trap | TrialFindingKind::InvariantByCall)
+    use TrialFindingKind::{ActiveInvariantByCall, InvariantByCall, Trap};
+    matches!(kind, Trap | InvariantByCall | ActiveInvariantByCall)
 }

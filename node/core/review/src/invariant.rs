@@ -171,6 +171,14 @@ pub(crate) fn sees_all_rows(rule: &Module, writer: &Module) -> Result<bool, Host
     Ok(has_all && misread(rule, writer)?.is_none())
 }
 
+/// Whether `rule` needs nothing that `writer` does not store, not even a new field. Otherwise an
+/// invariant could fail only because the rows lack its migration.
+pub(crate) fn needs_no_more(rule: &Module, writer: &Module) -> Result<bool, HostFault> {
+    let objections = compare::compare(&Change::between(rule, writer))?.objections;
+    let has_new_field = objections.iter().any(|it| it.kind == compare::Kind::Lost);
+    Ok(!has_new_field && sees_all_rows(rule, writer)?)
+}
+
 fn misread(rule: &Module, writer: &Module) -> Result<Option<String>, HostFault> {
     let mut objections = compare::compare(&Change::between(writer, rule))?.objections.into_iter();
     let about_meaning = [compare::Kind::Misread, compare::Kind::Converted];

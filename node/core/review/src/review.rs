@@ -14,6 +14,8 @@ use crate::{Candidate, Figures, Urgency, words};
 /// Texts about what is unchecked, and ids of accepted objections, in a row of the history.
 const RECORDED_MAX: usize = 64;
 const RECORDED_BYTES_MAX: usize = 1024;
+/// Of one text in an objection. A rejection is cut off at 4 KiB, and must keep its ids.
+const UNTRIED_BYTES_MAX: usize = 256;
 
 /// What the review of a version has found so far.
 #[derive(Debug, Clone)]
@@ -22,12 +24,15 @@ pub struct Review {
     hash: ModuleHash,
     allowed: Allowed,
     urgency: Urgency,
-    /// Also the accepted ones. The findings in `score` are one further objection.
+    /// Also the accepted ones. The findings in `score` are one further objection, and so is
+    /// `untried`.
     objections: Vec<Objection>,
     /// Why those of them that stand reject the version.
     reason: Option<String>,
     pub(crate) warnings: Vec<String>,
     pub(crate) unchecked: Vec<String>,
+    /// The part of `unchecked` that a rollback cannot undo.
+    untried: Vec<String>,
     pub(crate) score: Score,
     /// The record of an earlier review whose rejection still holds.
     pub(crate) earlier: Option<pb::Trial>,
@@ -75,6 +80,7 @@ impl Review {
             reason: None,
             warnings: Vec::new(),
             unchecked: Vec::new(),
+            untried: Vec::new(),
             score: Score::default(),
             earlier: None,
             accepted_findings: Vec::new(),
@@ -98,10 +104,17 @@ impl Review {
     /// Why the version must not become active. `None`: no objection stands.
     pub fn rejection(&self) -> Option<String> {
         let by_findings = || {
-            let stands = self.score.has_findings() && !self.accepts(&self.of_findings());
-            stands.then(|| words::rejection(&self.name, self.hash, &self.score.findings()))
+            self.findings_stand()
+                .then(|| words::rejection(&self.name, self.hash, &self.score.findings()))
         };
-        self.reason.clone().or_else(by_findings)
+        let by_faults = self.reason.clone().or_else(by_findings);
+        let Some(untried) = self.of_untried().filter(|untried| !self.accepts(untried)) else {
+            return by_faults;
+        };
+
+        // One rejection names all ids, so that one more push can accept them.
+        let untried = words::with_remedy(&untried);
+        Some(by_faults.map_or_else(|| untried.clone(), |why| format!("{untried}. Also, {why}")))
     }
 
     /// The objections that no operator has accepted.
@@ -125,13 +138,25 @@ impl Review {
 
     /// `what` is replicated, so it must not have users' data.
     pub fn leave_unchecked(&mut self, what: String) {
-        self.unchecked.push(what);
+        if !self.unchecked.contains(&what) {
+            self.unchecked.push(what);
+        }
+    }
+
+    /// Like [`Review::leave_unchecked`], for a migration or a conversion. If such a step fails after
+    /// the activation, the module is down and cannot be rolled back. So this is an objection, except
+    /// in a rollback.
+    pub(crate) fn leave_untried(&mut self, what: String) {
+        if self.urgency != Urgency::Rollback {
+            self.untried.push(shortened(what.clone(), UNTRIED_BYTES_MAX));
+        }
+        self.leave_unchecked(what);
     }
 
     /// The report for the deployment history, which has no data of users. `None` if the rejection
     /// says everything, or if a change without a trial has nothing to report.
     pub fn record(&self) -> Option<pb::Trial> {
-        if self.reason.is_some() {
+        if self.reason.is_some() || self.rejection().is_some() && !self.findings_stand() {
             return self.earlier.clone();
         }
         let accepted = self.all_objections().filter(|objection| self.accepts(objection));
@@ -147,7 +172,7 @@ impl Review {
 
         let unchecked = bounded(self.unchecked());
         let verdict = match self.has_findings() {
-            true if self.rejection().is_some() => TrialVerdict::Rejected,
+            true if self.findings_stand() => TrialVerdict::Rejected,
             true => TrialVerdict::Accepted,
             false if self.urgency != Urgency::Normal => TrialVerdict::Skipped,
             false if !self.score.has_tried_anything() => TrialVerdict::Unchecked,
@@ -235,13 +260,32 @@ impl Review {
         Objection { kind: Kind::Trial, place: self.hash.short(), text }
     }
 
+    /// Whether an operator has accepted that migrations and conversions stay untried.
+    pub(crate) fn accepts_untried(&self) -> bool {
+        self.accepts(&self.untried_objection())
+    }
+
+    fn of_untried(&self) -> Option<Objection> {
+        (!self.untried.is_empty()).then(|| self.untried_objection())
+    }
+
+    /// Its id names only the code: the next review may end at another step, for another reason.
+    fn untried_objection(&self) -> Objection {
+        let text = words::untried(&self.untried);
+        Objection { kind: Kind::Untried, place: self.hash.short(), text }
+    }
+
+    fn findings_stand(&self) -> bool {
+        self.score.has_findings() && !self.accepts(&self.of_findings())
+    }
+
     fn has_findings(&self) -> bool {
         self.score.has_findings() || !self.accepted_findings.is_empty()
     }
 
     fn all_objections(&self) -> impl Iterator<Item = Objection> {
         let of_findings = self.has_findings().then(|| self.of_findings());
-        self.objections.iter().cloned().chain(of_findings)
+        self.objections.iter().cloned().chain(self.of_untried()).chain(of_findings)
     }
 }
 

@@ -32,6 +32,7 @@ pub(crate) enum Gap {
     Limit,
     FollowUp,
     Costly,
+    Alone,
     FailingTimers,
 }
 
@@ -48,7 +49,13 @@ impl Gap {
             Self::FollowUp => {
                 format!("{calls} that trapped, perhaps for lack of an earlier, unchecked call")
             }
-            Self::Costly => format!("{calls} of methods that had used up their fuel in the review"),
+            Self::Costly => {
+                format!("{calls} of methods that had used up their share of the review")
+            }
+            Self::Alone => format!(
+                "the invariant after {calls}, which ran alone since their methods had used up \
+                 their share of the review's memory"
+            ),
             Self::FailingTimers => {
                 format!("{calls} of timers that trapped, as timers of the active version do")
             }
@@ -182,6 +189,11 @@ impl Score {
 
     pub(crate) fn has_findings(&self) -> bool {
         !self.findings.is_empty()
+    }
+
+    pub(crate) fn has_broken_invariant(&self) -> bool {
+        use TrialFindingKind::{InvariantByCall, InvariantByMigration};
+        self.findings().iter().any(|it| matches!(it.kind(), InvariantByCall | InvariantByMigration))
     }
 
     pub(crate) fn has_details(&self) -> bool {

@@ -4,17 +4,19 @@ use std::sync::Arc;
 
 use balsa_engine::state_machine::View;
 use balsa_engine::wasm::{HostFault, Module};
-use balsa_protocol::command as pb;
+use balsa_protocol::command::{self as pb, TrialFinding, TrialFindingKind};
 
 use crate::compare::{self, Objection};
-use crate::rehearsal::Rehearsal;
+use crate::rehearsal::{Rehearsal, adds_steps};
 use crate::trial::{ActiveResponses, Trial};
 use crate::{Bounds, Candidate, Evidence, LateRows, Review, Urgency, earlier};
 
 const ALL_ALLOWED: &str = "whether clients and stored data fit, since breaking changes are allowed";
 const STILL_MIGRATING: &str = "everything, since the active version was still migrating";
+const NEW_STEPS: &str = "its new migrations or conversions, since the active version was still \
+                         migrating";
 const TAKES_OVER: &str = "calls and the invariant, since the version takes over a service";
-const SKIPPED: &str = "calls, the invariant and background work, since the trial was skipped";
+const SKIPPED: &str = "calls, the invariant, new indexes and copies, since the trial was skipped";
 const NOT_MIGRATED: &str = "calls, the invariant and background work, which need the migrations";
 
 /// The copy of the state, after the activation and its background work.
@@ -80,15 +82,29 @@ impl Review {
         Ok(())
     }
 
-    /// In place of [`Review::rehearse`]. `what` is replicated, so it must not have users' data.
-    pub fn skip_rehearsal(&mut self, what: &str) {
-        self.is_recorded = true;
-        self.leave_unchecked(what.into());
-    }
-
     /// Tries the candidate on a copy of the state. That takes as long as `bounds` allow. Returns the
     /// copy, unless the candidate does not serve on it.
     pub fn rehearse(
+        &mut self,
+        candidate: &Candidate,
+        evidence: Evidence,
+        bounds: &Bounds,
+    ) -> Option<ReviewedCopy> {
+        let start = &evidence.start;
+        let active = start.registry().get(candidate.name());
+        let loses_invariant = candidate.gets_trial(start)
+            && active.is_some_and(|active| active.module.has_invariant())
+            && !candidate.module.has_invariant();
+
+        let copy = self.run_steps(candidate, evidence, bounds);
+        if loses_invariant {
+            let kind = TrialFindingKind::InvariantRemoved.into();
+            self.score.find(TrialFinding { kind, ..<_>::default() }, String::new(), "", None);
+        }
+        copy
+    }
+
+    fn run_steps(
         &mut self,
         candidate: &Candidate,
         evidence: Evidence,
@@ -101,6 +117,9 @@ impl Review {
         // The module does not serve, so the version that corrects its migration is not delayed.
         if start.is_backfilling(candidate.name()) {
             self.leave_unchecked(STILL_MIGRATING.into());
+            if adds_steps(&start, &candidate.module) {
+                self.leave_untried(NEW_STEPS.into());
+            }
             return None;
         }
 

@@ -3,6 +3,8 @@
 use balsa_protocol::command::{TrialFinding, TrialFindingKind};
 use balsa_protocol::ids::ModuleHash;
 
+use crate::compare::Objection;
+
 /// How the reason begins for which a version is rejected on the copy. Stored rows are known by it.
 pub(crate) const FAILED: &str = "its rehearsal has failed";
 /// Stands for a text that can have users' data.
@@ -24,6 +26,22 @@ pub(crate) fn rejection(name: &str, hash: ModuleHash, all: &[TrialFinding]) -> S
          `balsa module trial {name}` shows the details. To accept these findings, push with \
          --allow {id}, or set allow = [\"{id}\"] in its [[module]]",
         findings(all)
+    )
+}
+
+/// The objection to a version whose migrations or conversions were not tried. `all` says why.
+pub(crate) fn untried(all: &[String]) -> String {
+    let more = if all.len() > NAMED_MAX { "; and more" } else { "" };
+    let named = all[..all.len().min(NAMED_MAX)].join("; ");
+    format!("a rollback cannot undo what its review has not tried: {named}{more}")
+}
+
+/// An objection with the way to accept it, in one line.
+pub(crate) fn with_remedy(objection: &Objection) -> String {
+    let id = objection.id();
+    format!(
+        "{} [{id}]. To accept that, pass --allow {id}, or set allow = [\"{id}\"] in its [[module]]",
+        objection.text
     )
 }
 

@@ -18,7 +18,7 @@ pub(crate) struct Args {
     file: PathBuf,
     #[command(flatten)]
     overrides: Overrides,
-    /// For a hotfix: review only the module's compatibility and migrations
+    /// For a hotfix: review only the module's compatibility, migrations and conversions
     #[arg(long)]
     skip_trial: bool,
     /// Do not wait for this node; a majority must be ready

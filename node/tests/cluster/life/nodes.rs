@@ -114,23 +114,35 @@ async fn old_rows_come_back_converted(cluster: &Cluster) {
     says(cluster, "import club old --no-counter --check", 0, "records no migrations").await;
 }
 
-#[tokio::test]
-async fn without_room_for_a_rehearsal_the_odd_row_is_corrected_later() {
-    let [_, euros, in_cents] = club::versions("rust");
-    let files = files(&euros);
-    let mut cluster = Cluster::stopped(setup(&files, "")).await;
+/// Starts the node anew, with so many tenths of the free space as its reserve.
+async fn restart_with_reserve(cluster: &mut Cluster, tenths: u64) {
+    const RESERVE: &str = "BALSA_STORAGE__RESERVE_BYTES";
     let free = balsa_engine::storage::Files.capacity(cluster.dir()).unwrap().available;
-    cluster.nodes[0]
-        .environment
-        .push(("BALSA_STORAGE__RESERVE_BYTES", (free / 10 * 7).to_string()));
-    cluster.start_all();
+    let node = &mut cluster.nodes[0];
+    node.kill().await;
+    node.environment.retain(|(name, _)| *name != RESERVE);
+    node.environment.push((RESERVE, (free / 10 * tenths).to_string()));
+    node.start();
     cluster.ready().await;
+}
 
-    let cluster = &cluster;
+#[tokio::test]
+async fn without_room_for_a_rehearsal_an_operator_decides_and_corrects_the_odd_row_later() {
+    let [_, euros, in_cents] = club::versions("rust");
+    let cluster = &mut Cluster::start(setup(&files(&euros), "")).await;
+    let id = format!("untried:{}", balsa_protocol::ids::ModuleHash::of(&in_cents).short());
     fs::write(cluster.dir().join("v3.wasm"), in_cents).unwrap();
     fs::write(cluster.dir().join("members.csv"), csv(1..=FOUNDERS, 20_000)).unwrap();
     says(cluster, "import club members.csv --no-counter", 0, "changed").await;
-    says(cluster, "module push v3.wasm", 0, "disk has too little room").await;
+
+    // The copy fits beside a large reserve, but uses none of a reserve that takes all the room.
+    restart_with_reserve(cluster, 7).await;
+    says(cluster, "module push v3.wasm", 5, r#"at row "290" of `members`"#).await;
+    restart_with_reserve(cluster, 15).await;
+    says(cluster, "module push v3.wasm", 5, &format!("--allow {id}")).await;
+    says(cluster, &format!("module push v3.wasm --allow {id}"), 0, "too little room").await;
+
+    restart_with_reserve(cluster, 1).await;
     warns(cluster, r#"at row "290" of `members`"#).await;
     warns(cluster, &format!("done_rows: Some(289), total_rows: Some({FOUNDERS})")).await;
     says(cluster, "status", 0, &format!("`members`; 289 of {FOUNDERS} rows\n")).await;

@@ -3,9 +3,11 @@
 use std::fs;
 use std::time::Duration;
 
-use balsa_engine::testing::Tape;
+use balsa_engine::testing::{COMMAND, ModuleSection, Tape};
+use balsa_protocol::command::TrialFindingKind;
 
 use crate::access::rules::{allow, token};
+use crate::fixtures::operator::{push, refused};
 use crate::harness::{Cluster, File, Setup, until};
 
 const PUT: &str = "tape.v1.Tape/Put";
@@ -65,6 +67,37 @@ async fn a_migration_that_cannot_finish_is_refused_by_a_check_a_dry_run_and_a_pu
         let printed = run(cluster, "deployer", line, code).await;
         assert!(printed.contains("its rehearsal has failed in step 1, the backfill"), "{printed}");
     }
+}
+
+/// A module whose only command runs these instructions.
+fn with_command(code: &str) -> Vec<u8> {
+    let text = format!(
+        r#"(module (import "balsa_v1" "output" (func $output (param i32 i32)))
+             (memory (export "memory") 1) (func (export "balsa_abi_1"))
+             (func (export "balsa_call") (param i32 i32) (result i32)
+               {code} (call $output (i32.const 0) (i32.const 0)) (i32.const 0)))"#
+    );
+    let mut wasm = wat::parse_str(text).unwrap();
+    ModuleSection::of_service("tape", "Tape", &[("Put", COMMAND)], false).append_to(&mut wasm);
+    wasm
+}
+
+#[tokio::test]
+async fn a_restarted_node_tries_the_commands_in_its_log() {
+    let wasm = with_command("");
+    let files = [File { name: "tape", wasm: &wasm, allow_breaking: false }];
+    let setup = Setup { replicas: 1, modules: Some(&files), ..Setup::default() };
+    let mut cluster = Cluster::start(setup).await;
+    cluster.balsa(&["call", PUT, "{}"]).await.ends(0);
+
+    // After an orderly stop, the node does not apply the command again.
+    cluster.nodes[0].terminate().await;
+    cluster.nodes[0].start();
+    cluster.ready().await;
+
+    let row = push(&cluster.nodes[0], &with_command("unreachable")).await;
+    refused(&row);
+    assert_eq!(row.trial.unwrap().findings[0].kind(), TrialFindingKind::Trap);
 }
 
 /// So many entries take more than 10 s by their commits alone.
@@ -150,9 +183,7 @@ async fn a_check_quotes_the_module_only_to_an_operator_who_may_take_a_backup() {
 async fn a_check_of_an_endless_migration_ends_in_its_timeout_and_frees_the_node() {
     let cluster = &start().await;
     write_next(cluster, "", u32::MAX);
-    let printed =
-        run(cluster, "deployer", &format!("{CHECK} --timeout 8s --allow pause:0.2.0"), 0).await;
-    assert!(printed.contains("unchecked: migrations, which were not rehearsed"), "{printed}");
+    run(cluster, "deployer", &format!("{CHECK} --timeout 8s --allow pause:0.2.0"), 3).await;
 
     let copies = || fs::read_dir(cluster.nodes[0].data_dir.join("tmp")).unwrap().count();
     until("the copy is deleted", async || (copies() == 0).then_some(())).await;

@@ -125,17 +125,14 @@ impl Client {
     }
 
     /// Returns the result that a push would have, without activating the module. With
-    /// `rehearsal_ms`, the node also rehearses the module, for half of the timeout at most.
+    /// `rehearsal_ms`, the node also rehearses the module, for as long as a push would.
     pub async fn module_verdict(
         &self,
         push: &admin::ModulePushRequest,
         on_stage: &(dyn Fn(&Stage) + Sync),
     ) -> Result<ModuleVerdict, Error> {
         let attempt = |node: Connection, timeout: Duration| async move {
-            let half_ms = u64::try_from(timeout.as_millis() / 2).unwrap_or(u64::MAX);
-            let rehearsal_ms = push.rehearsal_ms.map(|ms| ms.min(half_ms));
-            let mut request =
-                Request::new(admin::ModulePushRequest { rehearsal_ms, ..push.clone() });
+            let mut request = Request::new(push.clone());
             request.set_timeout(timeout);
             let mut events = OperatorClient::new(node).module_check(request).await?.into_inner();
             decided(&mut events, on_stage).await

@@ -113,7 +113,7 @@ pub use derive::MapEntry;
 pub use edits::{describe_edit, edit_result};
 pub use effects::{Departure, EffectEvent, Fate, Outbox, effect_problem};
 pub use fork::Fork;
-pub use fork_file::ScratchFiles;
+pub use fork_file::{FileWrite, ScratchFiles};
 pub use kept_work::Backlog;
 pub use machine::{Options, StateMachine, load_membership};
 pub use modules::{ActiveModule, Registry};

@@ -112,6 +112,11 @@ impl Space {
         self.available.saturating_sub(self.reserve / 4 * 3)
     }
 
+    /// Whether a review can write so many bytes to its copy, and leave the whole reserve free.
+    pub(crate) fn fits_review(self, bytes: u64) -> bool {
+        self.available >= self.reserve.saturating_add(bytes)
+    }
+
     /// How much may have been written to the state's file while one reader holds its pages. Those
     /// writes take from the room, so a reader gets half of it, and later ones reuse that half.
     pub(crate) fn room_for_reader(self, is_stalled: bool) -> u64 {
@@ -392,6 +397,12 @@ mod tests {
     fn a_compaction_does_not_fill_the_disk() {
         assert_eq!([200, 100, 60].map(|free| space(free, 500).room_for_copy()), [125, 25, 0]);
         assert!(!space(200 - 125, 125).is_full());
+    }
+
+    #[test]
+    fn a_review_gets_all_room_above_the_reserve_and_none_of_the_reserve() {
+        assert_eq!([20, 21].map(|bytes| space(120, 500).fits_review(bytes)), [true, false]);
+        assert!(!space(99, 500).fits_review(0));
     }
 
     #[test]

@@ -62,6 +62,11 @@ impl Collector {
         self.listen(&listening, candidate.name(), watch).await;
         let evidence = listening.stop();
 
+        // Otherwise a review soon after a restart would miss the requests before that restart.
+        while let entries_left @ 1.. = self.traffic.refill_some().await {
+            watch.report_refill(entries_left);
+        }
+
         let others = self.cluster.others();
         let of_peers = others.iter().map(|(id, member)| self.ask(*id, member, candidate.name()));
         let of_peers = join_all(of_peers).await;
@@ -82,14 +87,12 @@ impl Collector {
     /// Waits while clients go on calling.
     async fn listen(&self, listening: &Listening, module: &str, watch: &Watch) {
         let begun = Instant::now();
-        // A push with little time needs most of it to try the calls.
-        let time = LISTEN_TIME.min(watch.time_left() / 4);
         loop {
             let last_call = self.traffic.last_call(&self.applied.view(), module);
             let is_quiet = last_call.is_none_or(|last| last.elapsed() >= QUIET_TIME);
             let has_enough = listening.is_full()
                 || listening.entries() >= ENTRIES_ENOUGH && begun.elapsed() >= LISTEN_TIME_MIN;
-            if is_quiet || has_enough || begun.elapsed() >= time {
+            if is_quiet || has_enough || begun.elapsed() >= LISTEN_TIME {
                 return;
             }
             watch.report_listening();

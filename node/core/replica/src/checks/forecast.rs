@@ -1,7 +1,6 @@
 //! The review that an operator asks for, without an activation.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use balsa_engine::state_machine::View;
 use balsa_engine::wasm::{Engine, Module};
@@ -20,7 +19,7 @@ const BUSY: &str = "too many checks wait for their turn";
 
 impl Checks {
     /// Returns the expected outcome of a push. Without `shows_data`, the result has no row and no
-    /// text of the module. The check ends early when `stages` closes.
+    /// text of the module. Like a push, the check takes as long as it needs, unless `stages` closes.
     pub(crate) async fn check_module(
         &self,
         mut push: ModulePushRequest,
@@ -28,10 +27,6 @@ impl Checks {
         shows_data: bool,
         stages: &mpsc::Sender<Stage>,
     ) -> Result<Done> {
-        // The caller's timeout includes the compilation.
-        let time = push.rehearsal_ms.map(Duration::from_millis);
-        let deadline = time.and_then(|time| Instant::now().checked_add(time));
-
         let wasm = std::mem::take(&mut push.wasm);
         let load = move |engine: &Engine| Module::load_new(engine, &wasm);
         let module = self.compiler.compile(load).await;
@@ -46,7 +41,7 @@ impl Checks {
         // An old view costs memory and disk, and a rollback may need the permit.
         drop((view, permit));
 
-        if goes_on && time.is_none() {
+        if goes_on && push.rehearsal_ms.is_none() {
             review.leave_unchecked(NO_TIME.into());
         } else if goes_on {
             let _place =
@@ -56,8 +51,7 @@ impl Checks {
                 stage.into_iter().for_each(|stage| drop(stages.try_send(stage)));
                 if stages.is_closed() { Err(ServiceError::ShuttingDown) } else { Ok(()) }
             };
-            let reviewed =
-                self.reviews.rehearse(review, &candidate, Purpose::Check, deadline, look);
+            let reviewed = self.reviews.rehearse(review, &candidate, Purpose::Check, None, look);
             review = reviewed.await?.review;
         }
         Ok(review.forecast(&candidate, active))

@@ -25,8 +25,6 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// A shorter review is not worth a line.
 const SILENT_TIME: Duration = Duration::from_millis(500);
 
-const NO_TURN: &str = "the rehearsal, since other reviews have taken all of its time";
-
 /// What a review is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
@@ -95,10 +93,7 @@ impl Reviews {
             Purpose::Activation => &[&self.turns],
             Purpose::Check => &[&self.turn_of_checks, &self.turns],
         };
-        let Some(turns) = await_turns(turns, &watch).await else {
-            review.skip_rehearsal(NO_TURN);
-            return Ok(review.into());
-        };
+        let turns = await_turns(turns, &watch).await;
 
         let will_activate = purpose == Purpose::Activation;
         let (evidence, silent) = self.collector.collect(candidate, will_activate, &watch).await?;
@@ -120,7 +115,7 @@ impl Reviews {
     }
 
     /// Checks the rows that clients have written since the last round. An urgent round does not
-    /// rest. After `time`, the rest of those rows stays unchecked. `look` is as in a rehearsal.
+    /// rest. After `time`, the rest of those rows stays untried. `look` is as in a rehearsal.
     pub(crate) async fn check_late_rows<E: From<ServiceError>>(
         &self,
         mut reviewed: Reviewed,
@@ -159,11 +154,7 @@ async fn follow<E: From<ServiceError>>(
     }
 }
 
-/// `None` if the time of the review is over first.
-async fn await_turns(
-    turns: &[&Arc<Semaphore>],
-    watch: &Watch,
-) -> Option<Vec<OwnedSemaphorePermit>> {
+async fn await_turns(turns: &[&Arc<Semaphore>], watch: &Watch) -> Vec<OwnedSemaphorePermit> {
     let begun = Instant::now();
     let mut permits = Vec::new();
     for turn in turns {
@@ -171,10 +162,9 @@ async fn await_turns(
         loop {
             match timeout(LOOK_INTERVAL, &mut acquired).await {
                 Ok(permit) => break permits.extend(permit),
-                Err(_) if watch.time_left().is_zero() => return None,
                 Err(_) => watch.report_waiting(begun.elapsed()),
             }
         }
     }
-    Some(permits)
+    permits
 }

@@ -15,16 +15,16 @@ use crate::base::Volume;
 /// and a client's call seldom waits behind it.
 const STINT: Duration = Duration::from_micros(500);
 const REST_MAX: Duration = Duration::from_secs(1);
-/// For how long a hotfix compares its indexes with their maps.
+/// For how long a hotfix runs background work that a rollback can undo.
 const HOTFIX_WORK_TIME: Duration = Duration::from_secs(10);
 /// Between two reports of progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// Between two looks at the free space.
 const SPACE_INTERVAL: Duration = Duration::from_millis(20);
 
-const LATE: &str = "the time was over; without --timeout, the review takes as long as it needs";
+const LATE: &str = "its time was over";
 const SKIPPED: &str = "the trial was skipped, so it got only 10 s";
-const NO_ROOM: &str = "the node's disk has too little room";
+const NO_ROOM: &str = "the node's disk has too little room besides its reserve";
 
 /// The last stage of a review. It closes when nobody waits for the review any more.
 pub(crate) type Progress = watch::Sender<Option<balsa_protocol::Stage>>;
@@ -72,11 +72,6 @@ impl Watch {
         Arc::new(move |stage, uses_disk| watch.check(stage, uses_disk).map_err(String::from))
     }
 
-    pub(super) fn time_left(&self) -> Duration {
-        let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
-        self.deadline.map_or(Duration::MAX, left)
-    }
-
     pub(super) fn report_waiting(&self, waited: Duration) {
         let text = || format!("waiting for other reviews, for {} s", waited.as_secs());
         self.report(&mut self.times.lock(), Instant::now(), StageKind::Rehearsing, text);
@@ -84,6 +79,11 @@ impl Watch {
 
     pub(super) fn report_listening(&self) {
         let text = || "collecting the cluster's own calls".to_owned();
+        self.report(&mut self.times.lock(), Instant::now(), StageKind::Trial, text);
+    }
+
+    pub(super) fn report_refill(&self, entries_left: u64) {
+        let text = || format!("looking for calls in the log, {entries_left} entries left");
         self.report(&mut self.times.lock(), Instant::now(), StageKind::Trial, text);
     }
 
@@ -100,8 +100,13 @@ impl Watch {
         {
             return Err(SKIPPED);
         }
-        if uses_disk && times.next_look.is_none_or(|next| next <= now) {
-            if self.volume.space().is_scarce() {
+        let needed_bytes = match stage {
+            Stage::Copying(write) => Some(write.bytes),
+            // Clients fill the disk too, and a review gives way to them.
+            _ => (uses_disk && times.next_look.is_none_or(|next| next <= now)).then_some(0),
+        };
+        if let Some(bytes) = needed_bytes {
+            if !self.volume.space().fits_review(bytes) {
                 return Err(NO_ROOM);
             }
             times.next_look = Some(now + SPACE_INTERVAL);

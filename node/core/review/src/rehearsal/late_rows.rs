@@ -33,7 +33,9 @@ pub struct LateRows {
     watched: Vec<Collection>,
     /// A late row of these maps would first need the migrations.
     migrated_maps: BTreeSet<String>,
-    /// Otherwise a duplicate is only a warning.
+    /// The converted maps and their indexes, whose late rows must all be tried.
+    conversions: BTreeSet<String>,
+    /// Otherwise a duplicate in another index is only a warning.
     is_thorough: bool,
 }
 
@@ -73,7 +75,9 @@ impl LateRows {
     ) -> Option<Self> {
         let LateKeys { compared: written, sources } = keys;
         let entries = LateEntries::new(&candidate.module, &rehearsed, sources, review);
-        let Rehearsed { mut fork, migrated_maps, incomplete_indexes, converted, .. } = rehearsed;
+        let Rehearsed {
+            mut fork, migrated_maps, incomplete_indexes, converted, conversions, ..
+        } = rehearsed;
         // A copy begins anew with its indexes, unless `entries` finds it unchanged.
         let is_copy = |name: &str| {
             declared(&candidate.module).any(|map| map.name == name && !map.copy_of.is_empty())
@@ -87,13 +91,15 @@ impl LateRows {
 
         let is_thorough = candidate.urgency == Urgency::Normal;
         let is_unread = |map: &Collection| indexes.iter().all(|index| index.map != map.name);
-        let maps = converted.into_iter().filter(|map| is_thorough && is_unread(map));
+        let maps =
+            converted.into_iter().filter(|map| conversions.contains(&map.name) && is_unread(map));
         let watched: Vec<_> = indexes.iter().copied().cloned().chain(maps).collect();
 
         if candidate.activate.limits.is_some_and(|limits| limits.max_bytes.is_some()) {
             fork.set_quota(u64::MAX);
         }
-        let late = Self { fork, written, entries, watched, migrated_maps, is_thorough };
+        let late =
+            Self { fork, written, entries, watched, migrated_maps, conversions, is_thorough };
         (!late.is_over()).then_some(late)
     }
 
@@ -108,7 +114,7 @@ impl LateRows {
                 if collection.unique {
                     review.note_changed(&collection.name);
                 }
-                leave_unchecked(&collection, review, &why);
+                self.leave_unchecked(&collection, review, &why);
             }
         }
     }
@@ -137,7 +143,7 @@ impl LateRows {
             }
             if self.migrated_maps.contains(map) {
                 self.watched.retain(|other| *other != collection);
-                leave_unchecked(&collection, review, "they would first need the migrations");
+                self.leave_unchecked(&collection, review, "they would first need the migrations");
                 continue;
             }
 
@@ -320,7 +326,7 @@ impl LateRows {
     }
 
     fn prepare(&mut self, watcher: &Watcher) -> Result<(), Unfinished> {
-        self.fork.make_room(|rows| watcher(Stage::Copying(rows), true).map_err(Unfinished))?;
+        self.fork.make_room(|write| watcher(Stage::Copying(write), true).map_err(Unfinished))?;
         watcher(Stage::LateRows, self.fork.is_on_disk()).map_err(Unfinished)
     }
 
@@ -332,18 +338,24 @@ impl LateRows {
     ) -> Result<(), HostFault> {
         let finding = failure_of(&collection.name, review.score.to_index);
         let message = describe_failure(&self.fork, Some(collection), failed)?;
-        if self.is_thorough {
+        if self.is_thorough || self.conversions.contains(&collection.name) {
             review.score.find(finding, String::new(), &message, None);
         } else {
             review.score.warn(finding, String::new(), &message);
         }
         Ok(())
     }
-}
 
-/// After a conversion, an index then waits for its check on the real state.
-fn leave_unchecked(collection: &Collection, review: &mut Review, why: &str) {
-    review.unchanged_indexes.retain(|name| *name != collection.name);
-    let name = collection.name.escape_debug();
-    review.leave_unchecked(format!("`{name}` for rows written during the review: {why}"));
+    /// After a conversion, an index then waits for its check on the real state.
+    fn leave_unchecked(&self, collection: &Collection, review: &mut Review, why: &str) {
+        review.unchanged_indexes.retain(|name| *name != collection.name);
+
+        let name = collection.name.escape_debug();
+        let what = format!("`{name}` for rows written during the review: {why}");
+        if self.conversions.contains(&collection.name) {
+            review.leave_untried(what);
+        } else {
+            review.leave_unchecked(what);
+        }
+    }
 }

@@ -9,10 +9,12 @@
 //! | `work` | conversions, copies and indexes, on every row |
 //! | `indexes` | which indexes are compared with their maps |
 //! | `unchanged`, `comparison` | which indexes and copies need no work, and how that is proved |
+//! | `conversions` | which work a rollback cannot undo |
 //! | `late_rows`, `late_entries` | the rows that clients write between the copy and the activation |
 //! | `timers` | new timers that would start in only some clusters |
 
 mod comparison;
+mod conversions;
 mod indexes;
 mod late_entries;
 mod late_rows;
@@ -33,6 +35,7 @@ use balsa_engine::wasm::{HostFault, Module};
 use balsa_protocol::command as pb;
 use balsa_sdk::abi::Collection;
 
+pub(crate) use self::conversions::adds_steps;
 pub use self::indexes::compares_indexes;
 use self::indexes::converted_maps;
 pub(crate) use self::late_rows::LateKeys;
@@ -67,6 +70,8 @@ pub(crate) struct Rehearsed {
     pub(crate) has_objection: bool,
     /// The maps whose values get a new version.
     converted: Vec<Collection>,
+    /// The names of those maps and of their indexes. Empty in a rollback.
+    conversions: BTreeSet<String>,
     /// The maps that the migrations have written to.
     migrated_maps: BTreeSet<String>,
     /// The indexes that lack keys on the copy, or have duplicates.
@@ -105,8 +110,7 @@ impl<'a> Rehearsal<'a> {
         review.score.from_index = start.index();
         review.score.to_index = start.index();
         Self::try_run(candidate, real, start, bounds, review).unwrap_or_else(|Unfinished(why)| {
-            review
-                .leave_unchecked(format!("migrations, which were not rehearsed to the end: {why}"));
+            review.leave_untried(format!("migrations, which were not rehearsed to the end: {why}"));
             None
         })
     }
@@ -136,6 +140,7 @@ impl<'a> Rehearsal<'a> {
             start: Some(start),
             has_changed_rows: false,
             has_objection: false,
+            conversions: BTreeSet::new(),
             migrated_maps: BTreeSet::new(),
             incomplete_indexes: BTreeSet::new(),
         };
@@ -144,10 +149,11 @@ impl<'a> Rehearsal<'a> {
             return Ok(None);
         }
         if !rehearsal.copy.has_objection {
+            rehearsal.note_conversions()?;
             rehearsal.finish_work()?;
         }
 
-        // The calls need memory of their own. Without room on the disk, fewer of them are tried.
+        // The calls need memory of their own. Without room on the disk, the rows stay in memory.
         let _ = rehearsal.make_room();
 
         let Rehearsal { copy, review, .. } = rehearsal;
@@ -167,7 +173,7 @@ impl<'a> Rehearsal<'a> {
     fn make_room(&mut self) -> Result<(), Unfinished> {
         let Rehearsed { fork, start, .. } = &mut self.copy;
         let watcher = &self.bounds.watcher;
-        fork.make_room(|rows| watcher(Stage::Copying(rows), true).map_err(Unfinished))?;
+        fork.make_room(|write| watcher(Stage::Copying(write), true).map_err(Unfinished))?;
         // Otherwise the state's file could reuse no page until the end.
         start.take_if(|_| fork.is_on_disk());
         Ok(())

@@ -9,6 +9,7 @@ use std::time::Duration;
 use balsa_engine::wasm::Module;
 
 use crate::compare::{Kind, Objection};
+use crate::words;
 
 /// A longer pause is an objection. Clients that retry for 30 s have time to spare.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -58,12 +59,7 @@ impl Pause {
             self.time.as_secs()
         );
         let objection = Objection { kind: Kind::Pause, place: self.version.clone(), text };
-        let id = objection.id();
-        let why = format!(
-            "{} [{id}]. To accept the pause, pass --allow {id}, or set \
-             allow = [\"{id}\"] in its [[module]]",
-            objection.text
-        );
+        let why = words::with_remedy(&objection);
         (self.time > PAUSE_MAX).then_some((objection, why))
     }
 }

@@ -21,7 +21,7 @@ use balsa_sdk::abi::{Collection, Phase, Work};
 use super::comparison::{Function, Functions, Likeness, Pages, RowHasher, RowSet};
 use super::indexes::derived;
 use super::{Rehearsal, Unfinished, declared};
-use crate::{Stage, Urgency};
+use crate::Urgency;
 
 /// How long a hotfix or a rollback waits for comparisons that only save work after the activation.
 const URGENT_TIME: Duration = Duration::from_secs(2);
@@ -194,7 +194,7 @@ impl Rehearsal<'_> {
         if pass.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return Err(Unfinished("the version is urgent".into()));
         }
-        self.prepare(Stage::Working(&of.name, pass.pages.rows_read))?;
+        self.prepare(self.stage_of_work(&of.name, pass.pages.rows_read))?;
 
         pass.state.take_if(|_| pass.pages_read.is_multiple_of(PAGES_OF_A_VIEW));
         let state = match pass.state.take() {

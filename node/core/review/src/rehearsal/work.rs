@@ -14,8 +14,8 @@ use balsa_sdk::abi::{self, Collection, Phase, Work};
 
 use super::indexes::indexes;
 use super::{Rehearsal, Unfinished, declared};
+use crate::Urgency;
 use crate::replay::outcome;
-use crate::{Stage, Urgency};
 
 /// Rows of one step. Clients' calls seldom wait behind so short a step.
 pub(super) const STEP_ROWS: u32 = 64;
@@ -72,8 +72,7 @@ impl Rehearsal<'_> {
     fn finish_one(&mut self, name: &str, first: &Work) -> Result<(), HostFault> {
         let collection = collection_of(name);
         if let Err(Unfinished(why)) = self.run_work(name) {
-            let collection = collection.escape_debug();
-            self.review.leave_unchecked(format!("the background work on `{collection}`: {why}"));
+            self.leave_work(collection, &why);
         }
 
         let left = self.work(name)?;
@@ -108,7 +107,7 @@ impl Rehearsal<'_> {
                 return Ok(());
             }
 
-            self.prepare(Stage::Working(collection, work.rows))?;
+            self.prepare(self.stage_of_work(collection, work.rows))?;
             let step = Work { step: work.step.min(STEP_ROWS), time_ms: 0, ..work };
             let (reply, _) = self.apply(|fork| fork.step_work(name, step.clone()))?;
 
@@ -132,7 +131,7 @@ impl Rehearsal<'_> {
 
     /// Whether further steps can change the result of the review.
     fn can_find_more(&self, work: &Work, collection: &str) -> bool {
-        let is_thorough = self.candidate.urgency == Urgency::Normal;
+        let is_thorough = self.is_thorough(collection);
         if !work.is_check {
             return is_thorough;
         }
@@ -169,11 +168,9 @@ impl Rehearsal<'_> {
         // Such an index would never take a new key again.
         let is_beyond_repair =
             work.phase() == Phase::Fill && work.repaired > 0 && self.is_unique(collection);
-        let rejects = match self.candidate.urgency {
-            Urgency::Normal => !self.fails_already(name, work)?,
-            Urgency::Hotfix => is_beyond_repair && !self.fails_already(name, work)?,
-            Urgency::Rollback => false,
-        };
+        let matters = self.is_thorough(collection)
+            || self.candidate.urgency == Urgency::Hotfix && is_beyond_repair;
+        let rejects = matters && !self.fails_already(name, work)?;
         if rejects {
             self.review.score.find(finding, String::new(), &message, None);
         } else {
@@ -217,7 +214,7 @@ impl Rehearsal<'_> {
     /// `grows` is an index or a copy that would stop at the quota.
     fn report_quota(&mut self, grows: Option<String>, bytes: u64, max_bytes: u64) {
         let needs = format!("needs {bytes} bytes, above the quota of {max_bytes}");
-        match grows.filter(|_| self.candidate.urgency == Urgency::Normal) {
+        match grows.filter(|collection| self.is_thorough(collection)) {
             Some(collection) => {
                 let finding = failure_of(&collection, self.review.score.from_index);
                 let message = format!("the module {needs}; raise its max_bytes");

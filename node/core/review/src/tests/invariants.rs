@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use balsa_engine::testing::append_section;
 use balsa_protocol::command::InvariantResult::{self, Fails, Passes, Unchecked, Unspecified};
 use balsa_protocol::command::TrialFindingKind::{
-    InvariantByBoth, InvariantByCall, InvariantByMigration, InvariantFailedBefore,
-    InvariantUnexplained,
+    ActiveInvariantByCall, ActiveInvariantByMigration, InvariantByBoth, InvariantByCall,
+    InvariantByMigration, InvariantFailedBefore, InvariantRemoved, InvariantUnexplained,
 };
 use balsa_protocol::command::{self as pb, TrialVerdict, command::Kind};
 use balsa_sdk::abi;
@@ -15,7 +15,7 @@ use prost::Message;
 
 use super::lacks::WRITES_MUCH;
 use super::{PUT, Pot, Real, Report, with_pot};
-use crate::Stage;
+use crate::{Stage, Urgency};
 
 /// There is no row `x`.
 const NO_X: &str = "(if (call $has (i32.const 120)) (then (return (i32.const 9))))";
@@ -23,6 +23,10 @@ const NO_X: &str = "(if (call $has (i32.const 120)) (then (return (i32.const 9))
 const STRICTER: &str = "(if (i32.or (call $has (i32.const 120)) (call $has (i32.const 121)))
     (then (return (i32.const 9))))";
 pub(super) const SETS_X: &str = "(call $set (i32.const 120))";
+const DELETES_X: &str = "(i32.store8 (i32.const 70000) (i32.const 120))
+    (drop (call $delete (i32.const 70000) (i32.const 1)))";
+/// An invariant that always holds.
+const LAX: &str = "nop";
 const SETS_M: &str = "(call $set (i32.const 109))";
 /// For a request that begins with `!`.
 pub(super) const BREAKS: &str = "(if (call $is (i32.const 33)) (then (call $set (i32.const 120))))";
@@ -48,7 +52,7 @@ fn an_invariant_that_holds_passes_also_without_calls() {
 
 #[test]
 fn a_check_that_only_compares_indexes_is_no_invariant() {
-    with_pot(checked(), |real| {
+    with_pot(Pot::default(), |real| {
         let mut wasm = Pot { migrate: SETS_X, ..checked() }.wasm("0.2.0");
         append_section(&mut wasm, "balsa.no_invariant", b"");
         let report = real.trial(&wasm, |_| ());
@@ -107,20 +111,100 @@ fn a_stricter_invariant_that_old_data_violates_hides_no_call_that_breaks_the_old
     with_pot(checked(), |real| {
         real.put("y");
         let candidate = Pot { call: BREAKS, check: STRICTER, ..Pot::default() };
-        assert_eq!(real.recall(candidate, &[(PUT, "!")]).found(), [(InvariantByCall, PUT, 0)]);
+        let report = real.recall(candidate, &[(PUT, "!")]);
+        assert_eq!(report.found(), [(ActiveInvariantByCall, PUT, 0)]);
     });
 }
 
 #[test]
-fn an_invariant_that_needs_its_long_migration_excuses_no_call() {
+fn the_active_invariant_judges_a_version_with_a_weaker_one_until_an_operator_accepts_that() {
     with_pot(checked(), |real| {
-        let check = format!("(if (i32.eqz (call $has (i32.const 109))) (then unreachable)) {NO_X}");
-        let migrate = format!("{SETS_M} {WRITES_MUCH}");
-        let candidate = Pot { call: BREAKS, check: &check, migrate: &migrate, ..Pot::default() };
-        for report in [real.recall(candidate, &[(PUT, "!")]), real.try_pot(candidate, &["!"])] {
-            assert_eq!(report.found()[0].0, InvariantByCall, "{report:?}");
+        let lax = Pot { check: LAX, ..Pot::default() };
+        real.recall(lax, &[(PUT, "!")]).assert_harmless(&[]);
+
+        let report = real.try_pot(Pot { migrate: SETS_X, ..lax }, &[]);
+        assert_eq!(report.found(), [(ActiveInvariantByMigration, "migrate", real.view().index())]);
+
+        let faulty = Pot { call: BREAKS, ..lax };
+        let report = real.try_pot(faulty, &["a", "!"]);
+        assert_eq!(report.found(), [(ActiveInvariantByCall, PUT, real.view().index())]);
+        assert_eq!(results(&report), [Passes; 2], "those are of the new invariant");
+
+        let begin = || real.begin(&faulty.wasm("0.2.0")).remembering(&[(PUT, "!")]);
+        let mut accepting = begin();
+        accepting.candidate.allowed.ids.push(begin().run().0.objections()[0].id());
+        assert_eq!(accepting.finish().trial.verdict(), TrialVerdict::Accepted);
+    });
+}
+
+#[test]
+fn a_version_without_the_invariant_is_an_objection_except_in_a_hotfix_or_a_rollback() {
+    with_pot(checked(), |real| {
+        assert_eq!(real.recall(Pot::default(), &[]).found(), [(InvariantRemoved, "", 0)]);
+
+        let faulty = Pot { call: BREAKS, ..Pot::default() }.wasm("0.2.0");
+        let begin = || real.begin(&faulty).remembering(&[(PUT, "!")]);
+        let (review, _) = begin().run();
+        let found = [(ActiveInvariantByCall, PUT, 0), (InvariantRemoved, "", 0)];
+        assert_eq!((Report::of(&review).found(), review.objections().len()), (found.into(), 1));
+
+        for urgency in [Urgency::Hotfix, Urgency::Rollback] {
+            let mut begun = begin();
+            begun.candidate.urgency = urgency;
+            assert_eq!(begun.run().0.rejection(), None);
         }
     });
+}
+
+#[test]
+fn a_hotfix_that_repairs_the_rows_is_not_rejected_for_the_bug_that_has_broken_them() {
+    // The hotfix may be the first version with the invariant, or with so strict an invariant.
+    for check in [NO_X, "", LAX] {
+        with_pot(Pot { call: BREAKS, check, ..Pot::default() }, |real| {
+            real.put("!");
+            let fix = Pot { call: BREAKS, migrate: DELETES_X, ..checked() };
+            for report in [real.recall(fix, &[(PUT, "!")]), real.try_pot(fix, &["!"])] {
+                report.assert_harmless(&["which fails already"]);
+                assert_eq!(report.warned(), [InvariantFailedBefore]);
+            }
+        });
+    }
+}
+
+#[test]
+fn an_active_invariant_that_cannot_read_the_new_rows_judges_nothing() {
+    let [old, new] = ["old", "new"].map(declaring_item);
+    with_pot(Pot { declaration: Some(&old), ..checked() }, |real| {
+        let candidate =
+            Pot { migrate: SETS_X, check: LAX, declaration: Some(&new), ..Pot::default() };
+        real.try_pot(candidate, &["a"]).assert_harmless(&[]);
+    });
+}
+
+fn declaring_item(name: &str) -> Vec<u8> {
+    let item =
+        abi::Collection { name: name.into(), kind: abi::Kind::Item.into(), ..<_>::default() };
+    abi::Declaration { collections: vec![item], ..<_>::default() }.encode_to_vec()
+}
+
+#[test]
+fn an_invariant_that_needs_its_long_migration_excuses_no_call() {
+    let check = format!("(if (i32.eqz (call $has (i32.const 109))) (then unreachable)) {NO_X}");
+    let migrate = format!("{SETS_M} {WRITES_MUCH}");
+    let [old, new] = ["old", "new"].map(declaring_item);
+
+    // Without declarations, the new invariant seems to fail on the real rows. The old one does not.
+    for (old, new, kind) in
+        [(Some(&old[..]), Some(&new[..]), InvariantByCall), (None, None, ActiveInvariantByCall)]
+    {
+        with_pot(Pot { declaration: old, ..checked() }, |real| {
+            let faulty = Pot { call: BREAKS, declaration: new, ..Pot::default() };
+            let faulty = Pot { check: &check, migrate: &migrate, ..faulty };
+            for report in [real.recall(faulty, &[(PUT, "!")]), real.try_pot(faulty, &["!"])] {
+                assert_eq!(report.found()[0].0, kind, "{report:?}");
+            }
+        });
+    }
 }
 
 #[test]
@@ -201,12 +285,7 @@ fn a_stricter_invariant_that_old_data_violates_rejects_nothing() {
 
 #[test]
 fn if_neither_version_reads_the_rows_of_the_other_the_old_invariant_must_have_held() {
-    let declare = |name: &str| {
-        let item =
-            abi::Collection { name: name.into(), kind: abi::Kind::Item.into(), ..<_>::default() };
-        abi::Declaration { collections: vec![item], ..<_>::default() }.encode_to_vec()
-    };
-    let [old, new] = ["old", "new"].map(declare);
+    let [old, new] = ["old", "new"].map(declaring_item);
     let candidate = Pot { migrate: SETS_X, declaration: Some(&new), ..checked() };
 
     for (check, findings) in [(NO_X, 1), ("", 0), ("(return (i32.const 9))", 0)] {
@@ -239,7 +318,7 @@ fn an_endless_or_a_huge_invariant_is_unchecked() {
     let grows = "(if (i32.lt_s (memory.grow (i32.const 2064)) (i32.const 0)) (then unreachable))";
     with_pot(checked(), |real| {
         for check in [spins, reads, grows] {
-            let report = real.try_pot(Pot { check, migrate: SETS_X, ..Pot::default() }, &["a"]);
+            let report = real.try_pot(Pot { check, migrate: SETS_M, ..Pot::default() }, &["a"]);
             report.assert_harmless(&["more fuel or memory than a review has"]);
             assert_eq!((results(&report), report.counts(PUT)), ([Unchecked; 2], [1, 0, 0]));
         }

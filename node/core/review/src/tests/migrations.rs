@@ -1,8 +1,5 @@
 //! The copy has the rules of the real state machine, and leaves no trace.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
-
 use balsa_engine::command::Outcome;
 use balsa_engine::state_machine::{Fork, View};
 use balsa_engine::testing::harness::{alarm, checkpoint, fingerprint, outcome, tape_call};
@@ -177,24 +174,6 @@ fn a_rehearsal_changes_no_row_and_logs_no_line() {
 
         real.enter(tape_call("Trap", "a=1", ""));
         assert_ne!(traces(real).1, before.1, "a real trap is logged");
-    });
-}
-
-#[test]
-fn migrations_that_the_watcher_ends_are_unchecked_and_have_no_estimate() {
-    with_tape(|real| {
-        let mut begun = real.begin(&converting(50).wasm());
-        let entries = AtomicU32::new(0);
-        begun.bounds.watcher =
-            Arc::new(move |_, _| match entries.fetch_add(1, Ordering::Relaxed) {
-                ..10 => Ok(()),
-                _ => Err("it is late".into()),
-            });
-
-        let (review, copy) = begun.run();
-        assert!(copy.is_none() && review.rejection().is_none() && review.pause_ms == 0);
-        assert!(review.unchecked()[0].ends_with("not rehearsed to the end: it is late"));
-        assert_eq!(review.record().unwrap().verdict(), pb::TrialVerdict::Unchecked);
     });
 }
 

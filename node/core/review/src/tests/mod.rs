@@ -10,7 +10,9 @@ mod invariants;
 mod lacks;
 mod migrations;
 mod remembered;
+mod shares;
 mod unchanged;
+mod untried;
 mod work;
 
 use std::ops::{Deref, DerefMut};
@@ -78,6 +80,8 @@ struct Pot<'a> {
     /// Its invariant, if it has one.
     check: &'a str,
     migrate: &'a str,
+    /// The only step of a long migration, which `migrate` must begin.
+    backfill: &'a str,
     alarm: &'a str,
     declaration: Option<&'a [u8]>,
     lacks_spare: bool,
@@ -96,9 +100,13 @@ impl Pot<'_> {
         };
         let exports = export(r#"(export "balsa_check")"#, self.check)
             + &export(r#"(export "balsa_migrate") (param i32)"#, self.migrate)
+            + &export(r#"(export "balsa_backfill") (param i32)"#, self.backfill)
             + &export(r#"(export "balsa_alarm")"#, &format!("nop {}", self.alarm));
-        let import = r#"(import "balsa_v1" "metadata" (func (param i32 i32) (result i32)))"#;
-        let text = POT.replace("IMPORTS", if self.reads_tenant { import } else { "" });
+        let metadata = r#"(import "balsa_v1" "metadata" (func (param i32 i32) (result i32)))"#;
+        let backfill = r#"(import "balsa_v1" "backfill" (func $backfill (param i32 i32)))"#;
+        let imports = [(metadata, self.reads_tenant), (backfill, !self.backfill.is_empty())];
+        let imports = imports.map(|(import, is_used)| if is_used { import } else { "" });
+        let text = POT.replace("IMPORTS", &imports.concat());
         let text = text.replace("CALL", self.call).replace("EXPORTS", &exports);
 
         let methods = [("Put", COMMAND), ("Get", QUERY), ("Spare", COMMAND)];

@@ -7,7 +7,7 @@ use balsa_engine::testing::harness::set_alarm;
 use balsa_engine::testing::{Tape, module_wasm};
 use balsa_engine::wasm::Module;
 use balsa_protocol::command::TrialFindingKind::{
-    ExcusedTrap, InvariantByCall, NearFuelLimit, Trap,
+    ActiveInvariantByCall, ExcusedTrap, InvariantByCall, NearFuelLimit, Trap,
 };
 use balsa_protocol::command::{self as pb, TrialVerdict, command::Kind};
 use balsa_protocol::limits::Replicated;
@@ -101,8 +101,10 @@ fn a_command_that_succeeds_only_once_must_keep_the_invariant() {
         (then (return (i32.const 6))))";
     let faulty = &format!("{once} {BREAKS}");
     with_pot(Pot { call: once, ..checked() }, |real| {
-        let report = after_commands(real, &["!"])(Pot { call: faulty, ..checked() });
-        assert_eq!(report.found(), [(InvariantByCall, PUT, 0)]);
+        let review = after_commands(real, &["!"]);
+        assert_eq!(review(Pot { call: faulty, ..checked() }).found(), [(InvariantByCall, PUT, 0)]);
+        let lax = Pot { call: faulty, check: "nop", ..Pot::default() };
+        assert_eq!(review(lax).found(), [(ActiveInvariantByCall, PUT, 0)]);
     });
 
     // `!` deletes row 0, and `y` needs that row. So both versions break this on the earlier rows.

@@ -20,7 +20,7 @@ const SEATS: u32 = 300;
 /// The conversion changes the first code to that of seat 140, and the second one to the free 1,505.
 const BECOMES_DUPLICATE: u32 = 1_401;
 const BECOMES_OTHER: u32 = 1_506;
-const UNCONVERTIBLE: u32 = 1_509;
+pub(super) const UNCONVERTIBLE: u32 = 1_509;
 
 /// A seat with its code, or an import of seats.
 #[derive(Message)]
@@ -94,11 +94,11 @@ impl Real<'_> {
     }
 }
 
-fn converted() -> Vec<u8> {
+pub(super) fn converted() -> Vec<u8> {
     module_wasm("balsa-sdk-converted")
 }
 
-fn with_seats(test: impl FnOnce(&mut Real<'_>) + Send) {
+pub(super) fn with_seats(test: impl FnOnce(&mut Real<'_>) + Send) {
     with_module(DECLARED, &module_wasm(DECLARED), |real| {
         (0..SEATS).for_each(|number| real.seat(number, 10 * number));
         test(real);
@@ -173,7 +173,7 @@ fn work_that_stops_in_the_active_version_too_rejects_nothing() {
 }
 
 #[test]
-fn an_operator_can_accept_such_work_or_skip_it() {
+fn an_operator_can_accept_such_work_but_not_skip_a_conversion() {
     with_seats(|real| {
         real.seat(150, BECOMES_DUPLICATE);
         let mut accepting = real.begin(&converted());
@@ -186,15 +186,16 @@ fn an_operator_can_accept_such_work_or_skip_it() {
         let mut skipping = real.begin(&converted());
         skipping.candidate.urgency = Urgency::Hotfix;
         let (review, _) = skipping.run();
-        Report::of(&review).assert_harmless(&["since the trial was skipped"]);
+        assert_eq!(Report::of(&review).found()[0].0, BackgroundWork);
         assert_eq!(review.changed_indexes, ["by-code"]);
     });
 }
 
 #[test]
-fn work_that_lacks_room_is_unchecked_and_the_calls_are_still_tried() {
+fn after_work_that_is_accepted_untried_the_calls_are_still_tried() {
     with_seats(|real| {
         let mut begun: Begun = real.begin(&converted());
+        begun.candidate.allowed.all = true;
         begun.bounds.watcher = Arc::new(|stage, _| match stage {
             Stage::Working("seats", 100..) => Err("no room".into()),
             _ => Ok(()),
@@ -202,7 +203,7 @@ fn work_that_lacks_room_is_unchecked_and_the_calls_are_still_tried() {
         real.seat(7, 75);
 
         let report = begun.finish();
-        report.assert_harmless(&["the background work on `seats`: no room"]);
+        report.assert_harmless(&["the conversion of `seats`: no room"]);
         assert_eq!(report.trial.verdict(), TrialVerdict::Inconclusive);
         assert_eq!(report.counts("declared.v1.Seats/Put"), [1, 0, 0]);
     });
@@ -263,6 +264,8 @@ fn a_late_row_must_be_convertible_also_if_no_index_reads_it() {
     with_seats(|real| {
         // So the index waits for its check on the real state, and gets no look at late rows.
         let mut begun = real.begin(&converted());
+        let id = format!("untried:{}", begun.candidate.module.hash().short());
+        begun.candidate.allowed.ids.push(id);
         begun.bounds.watcher = Arc::new(|stage, _| match stage {
             Stage::Working("by-code", _) => Err("no room".into()),
             _ => Ok(()),
@@ -292,7 +295,7 @@ fn a_unique_index_whose_late_rows_are_unchecked_waits_for_its_check() {
         let out_of_time: Watcher = Arc::new(|_, _| Err("no time".into()));
         copy.unwrap().late_rows.unwrap().check(&mut review, &out_of_time);
 
-        Report::of(&review).assert_harmless(&["rows written during the review: no time"]);
+        assert!(review.unchecked().iter().any(|what| what.ends_with("the review: no time")));
         assert_eq!(review.changed_indexes, ["by-code"]);
     });
 }

@@ -1,15 +1,18 @@
-//! Whether the candidate has broken its invariant, and by which call.
+//! Whether the candidate has broken an invariant, and by which call.
 //!
-//! An invariant that held and then fails rejects the version, unless the active version fails it
-//! after the same calls. Data that was wrong before, or that a stricter invariant no longer
-//! accepts, must not keep out the version that may be its remedy.
+//! The candidate's invariant judges first, and then that of the active version, if that can still
+//! read the rows. Otherwise a version could pass by weakening its own judge.
+//!
+//! An invariant that held and then fails rejects the version, unless it already fails on the real
+//! rows, or after the active version has run the same calls. Data that was wrong before, or that a
+//! stricter invariant no longer accepts, must not keep out the version that may be its remedy.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use balsa_engine::command::Outcome;
-use balsa_engine::state_machine::{ActiveModule, CheckBounds, Fork, Tapped, View};
+use balsa_engine::state_machine::{ActiveModule, CheckBounds, Fork, Tapped, View, sdk_rows};
 use balsa_engine::wasm::{HostFault, Pace};
 use balsa_protocol::command::{InvariantResult, TrialFinding, TrialFindingKind, command::Kind};
 
@@ -35,56 +38,115 @@ const NO_CULPRIT: &str = "which call has broken the invariant";
 /// The state at the end of a part, on its branch.
 pub(super) type PartEnd<'a> = (Part, Mark, &'a Branch);
 
+/// The calls that an invariant judges.
+pub(super) struct Tried<'a> {
+    pub(super) ends: [PartEnd<'a>; 3],
+    pub(super) entries: &'a [Tapped],
+    pub(super) active: &'a ActiveResponses,
+}
+
 impl Trial<'_> {
-    pub(super) fn check_invariant(
+    /// Returns the versions whose invariants have found nothing.
+    pub(super) fn check_invariants(
         &self,
-        ends: &[PartEnd<'_>],
-        entries: &[Tapped],
-        active: &ActiveResponses,
+        tried: &Tried<'_>,
         review: &mut Review,
-    ) -> Result<(), HostFault> {
-        if !self.candidate.module.has_invariant() {
-            return Ok(());
-        }
+    ) -> Result<Vec<ActiveModule>, HostFault> {
         let migrated = self.rehearsed.fork.view();
-        let rule = migrated.registry().get(self.candidate.name()).expect("it serves on the copy");
-        let before = self.judge(rule, &migrated, None)?;
+        let new = migrated.registry().get(self.candidate.name()).expect("it serves on the copy");
+        let mut passed = Vec::new();
+        if new.module.has_invariant()
+            && self.check_new_before_calls(new, &migrated, review)?
+            && self.check_parts(new, tried, review)?
+        {
+            passed.push(new.clone());
+        }
+
+        let real = self.real_state()?.view();
+        if let Some(old) = real.registry().get(self.candidate.name())
+            && !review.score.has_broken_invariant()
+            && self.can_still_judge(old)?
+            && self.check_old_before_calls(old, &migrated, review)?
+            && self.check_parts(old, tried, review)?
+        {
+            passed.push(old.clone());
+        }
+        Ok(passed)
+    }
+
+    /// Whether the candidate's invariant holds in the `migrated` state.
+    fn check_new_before_calls(
+        &self,
+        new: &ActiveModule,
+        migrated: &View,
+        review: &mut Review,
+    ) -> Result<bool, HostFault> {
+        let before = self.judge(new, migrated, None)?;
         review.score.invariant = [result(&before); 2];
         review.invariant = Some(before.clone());
 
         match before {
-            InvariantCheck::Holds => return self.check_parts(rule, ends, entries, active, review),
-            InvariantCheck::Broken(why) => self.blame_migration(rule, &migrated, &why, review)?,
+            InvariantCheck::Holds => return Ok(true),
+            InvariantCheck::Broken(why) => {
+                blame_migration(self.explain_migrated(new, migrated)?, &why, review);
+            }
             InvariantCheck::Unchecked(why) | InvariantCheck::Exhausted(why) => {
                 review.leave_unchecked(format!("the invariant: {why}"));
-                return Ok(());
             }
         }
-
-        // A stricter invariant fails on old data, but the calls must still keep the old invariant.
-        let real = self.real_state()?.view();
-        let old = real.registry().get(self.candidate.name());
-        if let Some(old) = old.filter(|old| old.module.has_invariant())
-            && !review.score.has_findings()
-            && invariant::sees_all_rows(&old.module, &rule.module)?
-            && self.judge(old, &migrated, None)? == InvariantCheck::Holds
-        {
-            self.check_parts(old, ends, entries, active, review)?;
-        }
-        Ok(())
+        Ok(false)
     }
 
-    /// Runs an invariant that has held before the calls, at the end of each part.
+    /// Whether the active version has an invariant that understands the rows of the candidate.
+    fn can_still_judge(&self, old: &ActiveModule) -> Result<bool, HostFault> {
+        if !old.module.has_invariant() || self.is_candidate(old) {
+            return Ok(false);
+        }
+
+        // Its check also compares each index with the keys of its own index function.
+        let work = sdk_rows::all_work(&self.rehearsed.fork.rows(), self.candidate.name())?;
+        let has_other_keys = work.iter().any(|(_, work)| work.is_check && work.repaired > 0);
+        Ok(!has_other_keys && invariant::sees_all_rows(&old.module, &self.candidate.module)?)
+    }
+
+    /// Whether the migrations have kept the active version's invariant.
+    fn check_old_before_calls(
+        &self,
+        old: &ActiveModule,
+        migrated: &View,
+        review: &mut Review,
+    ) -> Result<bool, HostFault> {
+        // An invariant reads all rows. On the real ones, it runs only if it fails after the calls.
+        if !self.rehearsed.has_changed_rows {
+            return Ok(true);
+        }
+
+        match self.judge(old, migrated, None)? {
+            InvariantCheck::Holds => return Ok(true),
+            InvariantCheck::Broken(why) => {
+                let kind = match self.judge(old, &self.real_state()?.view(), None)? {
+                    InvariantCheck::Holds => TrialFindingKind::ActiveInvariantByMigration,
+                    InvariantCheck::Broken(_) => TrialFindingKind::InvariantFailedBefore,
+                    _ => TrialFindingKind::InvariantUnexplained,
+                };
+                blame_migration(kind, &why, review);
+            }
+            InvariantCheck::Unchecked(why) | InvariantCheck::Exhausted(why) => {
+                review.leave_unchecked(format!("{}: {why}", self.name_of(old)));
+            }
+        }
+        Ok(false)
+    }
+
+    /// Runs an invariant at the end of each part. Returns whether it has always held.
     fn check_parts(
         &self,
         rule: &ActiveModule,
-        ends: &[PartEnd<'_>],
-        entries: &[Tapped],
-        active: &ActiveResponses,
+        tried: &Tried<'_>,
         review: &mut Review,
-    ) -> Result<(), HostFault> {
-        for (part, end, branch) in ends {
-            let first = if *part == Part::Timers { ends[1].1.steps } else { 0 };
+    ) -> Result<bool, HostFault> {
+        for (part, end, branch) in &tried.ends {
+            let first = if *part == Part::Timers { tried.ends[1].1.steps } else { 0 };
             let steps = first..end.steps;
             // Time alone can break an invariant, but then the candidate is not to blame.
             if branch.applied()[steps.clone()].iter().all(|step| step.method.is_none()) {
@@ -92,28 +154,56 @@ impl Trial<'_> {
             }
 
             let after = self.judge(rule, &end.view, None)?;
-            if after != InvariantCheck::Holds {
+            if self.is_candidate(rule) {
                 review.score.invariant[1] = result(&after);
             }
             match after {
-                InvariantCheck::Holds => {}
-                InvariantCheck::Broken(why)
-                    if self.active_fails_too(rule, *part, entries, active)? =>
-                {
+                InvariantCheck::Holds => continue,
+                InvariantCheck::Broken(why) if self.fails_on_real_rows(rule)? => {
+                    warn(TrialFindingKind::InvariantFailedBefore, &why, review);
+                    review.leave_unchecked(BROKEN_BEFORE.into());
+                }
+                InvariantCheck::Broken(why) if self.active_fails_too(rule, *part, tried)? => {
                     warn(TrialFindingKind::InvariantByBoth, &why, review);
                     review.leave_unchecked(BROKEN_BY_BOTH.into());
-                    break;
                 }
                 InvariantCheck::Broken(why) => {
-                    return self.blame_call(rule, branch, steps, why, active, review);
+                    self.blame_call(rule, branch, steps, why, tried.active, review)?;
                 }
                 InvariantCheck::Unchecked(why) | InvariantCheck::Exhausted(why) => {
-                    review.leave_unchecked(format!("the invariant after the calls: {why}"));
-                    break;
+                    let name = self.name_of(rule);
+                    review.leave_unchecked(format!("{name} after the calls: {why}"));
                 }
             }
+            return Ok(false);
         }
-        Ok(())
+        Ok(true)
+    }
+
+    /// Such an invariant rejects nothing: a hotfix may repair the rows before it fixes their cause.
+    /// If `rule` needs its migration, the active version's invariant stands for `rule`.
+    pub(super) fn fails_on_real_rows(&self, rule: &ActiveModule) -> Result<bool, HostFault> {
+        let real = self.real_state()?.view();
+        let Some(old) = real.registry().get(self.candidate.name()) else { return Ok(false) };
+        let rule = if invariant::needs_no_more(&rule.module, &old.module)? { rule } else { old };
+        Ok(rule.module.has_invariant() && self.judge(rule, &real, None)?.is_broken())
+    }
+
+    pub(super) fn is_candidate(&self, rule: &ActiveModule) -> bool {
+        rule.module.hash() == self.candidate.module.hash()
+    }
+
+    fn name_of(&self, rule: &ActiveModule) -> &'static str {
+        if self.is_candidate(rule) { "the invariant" } else { "the active version's invariant" }
+    }
+
+    /// The kind of the finding that a call has broken the invariant of `rule`.
+    pub(super) fn broken_by_call(&self, rule: &ActiveModule) -> TrialFindingKind {
+        if self.is_candidate(rule) {
+            TrialFindingKind::InvariantByCall
+        } else {
+            TrialFindingKind::ActiveInvariantByCall
+        }
     }
 
     /// Runs an invariant at the pace of the watcher. Only that and `deadline` limit its time.
@@ -159,27 +249,7 @@ impl Trial<'_> {
         })
     }
 
-    /// The candidate's invariant fails in the `migrated` state, before any call.
-    fn blame_migration(
-        &self,
-        rule: &ActiveModule,
-        migrated: &View,
-        why: &str,
-        review: &mut Review,
-    ) -> Result<(), HostFault> {
-        let kind = self.explain_migrated(rule, migrated)?;
-        if kind == TrialFindingKind::InvariantByMigration {
-            let index = migrated.index();
-            let finding =
-                TrialFinding { kind: kind.into(), method: MIGRATION.into(), index, trap: 0 };
-            review.score.find(finding, String::new(), why, None);
-        } else {
-            warn(kind, why, review);
-            review.leave_unchecked(BROKEN_BEFORE.into());
-        }
-        Ok(())
-    }
-
+    /// Why the candidate's invariant fails in the `migrated` state, before any call.
     fn explain_migrated(
         &self,
         new: &ActiveModule,
@@ -228,13 +298,12 @@ impl Trial<'_> {
         &self,
         new: &ActiveModule,
         part: Part,
-        entries: &[Tapped],
-        active: &ActiveResponses,
+        tried: &Tried<'_>,
     ) -> Result<bool, HostFault> {
         let fork = self.real_state()?;
         let before = fork.view();
         let Some(old) = before.registry().get(self.candidate.name()) else { return Ok(false) };
-        let Ok(after) = self.run_active(&fork, part, entries, active) else { return Ok(false) };
+        let Ok(after) = self.run_active(&fork, part, tried) else { return Ok(false) };
 
         // Only an invariant that has held tells what the calls have done. The newest real state has
         // run the entries already, so there the old invariant counts as having held. The new one
@@ -258,17 +327,16 @@ impl Trial<'_> {
         &self,
         fork: &Fork,
         part: Part,
-        entries: &[Tapped],
-        active: &ActiveResponses,
+        tried: &Tried<'_>,
     ) -> Result<Arc<View>, Unfinished> {
         if part != Part::Entries {
             let mut branch = Branch::of_own_entries(fork)?;
-            active.repeat(&mut branch, part == Part::Timers, self.bounds)?;
+            tried.active.repeat(&mut branch, part == Part::Timers, self.bounds)?;
             return Ok(branch.view());
         }
 
         let mut branch = Branch::of_entries(fork)?;
-        for real in entries.iter().filter(|_| self.rehearsed.start.is_some()) {
+        for real in tried.entries.iter().filter(|_| self.rehearsed.start.is_some()) {
             (self.bounds.watcher)(Stage::Invariant, false).map_err(Unfinished)?;
             let kind = replay::command_of(&real.entry).kind;
             if kind.as_ref().and_then(replay::changed_module).is_some() {
@@ -300,7 +368,7 @@ impl Trial<'_> {
 
         let suspects = &branch.applied()[search.steps];
         let mut finding = TrialFinding {
-            kind: TrialFindingKind::InvariantByCall.into(),
+            kind: self.broken_by_call(rule).into(),
             index: suspects.last().map_or(0, |step| step.index),
             ..TrialFinding::default()
         };
@@ -364,10 +432,26 @@ impl Search {
     }
 }
 
+/// An invariant fails before any call. `kind` says why.
+fn blame_migration(kind: TrialFindingKind, why: &str, review: &mut Review) {
+    use TrialFindingKind::{ActiveInvariantByMigration, InvariantByMigration};
+    if matches!(kind, InvariantByMigration | ActiveInvariantByMigration) {
+        let index = review.score.from_index;
+        let finding = TrialFinding { kind: kind.into(), method: MIGRATION.into(), index, trap: 0 };
+        review.score.find(finding, String::new(), why, None);
+    } else {
+        warn(kind, why, review);
+        review.leave_unchecked(BROKEN_BEFORE.into());
+    }
+}
+
+/// Both invariants can have the same warning, which is listed once.
 fn warn(kind: TrialFindingKind, why: &str, review: &mut Review) {
-    let index = review.score.from_index;
-    let warning = TrialFinding { kind: kind.into(), index, ..TrialFinding::default() };
-    review.score.warn(warning, String::new(), why);
+    if review.score.lists_warning(kind, "") {
+        let index = review.score.from_index;
+        let warning = TrialFinding { kind: kind.into(), index, ..TrialFinding::default() };
+        review.score.warn(warning, String::new(), why);
+    }
 }
 
 fn result(verdict: &InvariantCheck) -> InvariantResult {

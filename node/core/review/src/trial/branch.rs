@@ -16,7 +16,7 @@ use crate::rehearsal::Unfinished;
 use crate::replay::{self, EffectNumbers};
 
 /// Memory for the changes of a branch. One entry can exceed it by what it writes.
-const CHANGED_BYTES_MAX: usize = 32 * 1024 * 1024;
+pub(super) const CHANGED_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Steps between two states that are kept. Each of those slows down later writes.
 pub(super) const STRIDE: usize = 256;
 /// Fuel for timers that only the candidate has due between real entries, besides as much as the
@@ -48,6 +48,8 @@ pub(super) struct Branch {
     saved: Vec<Arc<View>>,
     /// What is left of [`OWN_FUEL`].
     own_fuel: u64,
+    /// The branch is full once [`Branch::changed_bytes`] has reached this.
+    full_bytes: usize,
     pub(super) effects: EffectNumbers,
     /// It has not run a call that has succeeded in the active version.
     pub(super) lacks_writes: bool,
@@ -68,6 +70,7 @@ impl Branch {
         let mut fork = fork.at(&fork.view())?;
         fork.keeps_index = keeps_index;
         Ok(Self {
+            full_bytes: changed_bytes(&fork) + CHANGED_BYTES_MAX,
             fork,
             applied: Vec::new(),
             saved: Vec::new(),
@@ -90,9 +93,23 @@ impl Branch {
         &self.fork.tally
     }
 
+    /// The memory of its changes, with those of the migrations.
+    pub(super) fn changed_bytes(&self) -> usize {
+        changed_bytes(&self.fork)
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.changed_bytes() >= self.full_bytes
+    }
+
+    /// Lets the next steps write so many bytes, however much earlier steps have written.
+    pub(super) fn ensure_room(&mut self, bytes: usize) {
+        self.full_bytes = self.full_bytes.max(self.changed_bytes() + bytes);
+    }
+
     pub(super) fn expect_room(&self) -> Result<(), Unfinished> {
         let full = || Unfinished("what the calls write has used up the review's memory".into());
-        if is_full(&self.fork) { Err(full()) } else { Ok(()) }
+        if self.is_full() { Err(full()) } else { Ok(()) }
     }
 
     /// Whether the module's alarm is due, and has fuel left.
@@ -181,7 +198,7 @@ impl Branch {
         let mut fork = self.fork.at(&self.saved[stride])?;
         let mut marks = Vec::new();
         for at in stride * STRIDE..steps.end - 1 {
-            if !may_go_on() || is_full(&fork) {
+            if !may_go_on() || changed_bytes(&fork) >= self.full_bytes {
                 return Ok(None);
             }
             run(&mut fork, self.applied[at].entry.as_ref())?;
@@ -191,8 +208,8 @@ impl Branch {
     }
 }
 
-fn is_full(fork: &Fork) -> bool {
-    fork.view().state().recent_bytes() >= CHANGED_BYTES_MAX
+fn changed_bytes(fork: &Fork) -> usize {
+    fork.view().state().recent_bytes()
 }
 
 fn run(fork: &mut Fork, entry: Option<&Entry>) -> Result<Reply, HostFault> {

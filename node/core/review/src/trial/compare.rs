@@ -103,8 +103,7 @@ impl End {
 impl Comparer<'_> {
     /// Before each call.
     pub(super) fn watch(&self, bounds: &Bounds) -> Result<(), Unfinished> {
-        (bounds.watcher)(Stage::Calling(self.review.score.calls()), false).map_err(Unfinished)?;
-        self.branch.expect_room()
+        (bounds.watcher)(Stage::Calling(self.review.score.calls()), false).map_err(Unfinished)
     }
 
     /// The module that serves `path` in the real state.

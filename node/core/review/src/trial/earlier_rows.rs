@@ -7,13 +7,14 @@
 use std::collections::BTreeMap;
 
 use balsa_engine::command::Outcome;
-use balsa_engine::state_machine::Fork;
+use balsa_engine::state_machine::{ActiveModule, Fork};
 use balsa_engine::wasm::HostFault;
-use balsa_protocol::command::{InvariantResult, TrialFinding, TrialFindingKind};
+use balsa_protocol::command::{InvariantResult, TrialFinding};
 
 use super::branch::Branch;
 use super::compare::End;
-use super::remembered::{Spent, run_command};
+use super::remembered::run_command;
+use super::shares::Spent;
 use super::{ActiveResponses, Trial};
 use crate::invariant::InvariantCheck;
 use crate::rehearsal::Unfinished;
@@ -86,21 +87,22 @@ impl Trial<'_> {
         Ok(())
     }
 
-    /// Runs the invariant after commands of the `suspects`, if it has passed so far.
+    /// Runs an invariant that has passed so far after commands of the `suspects`.
     pub(super) fn judge_rewinds(
         &self,
+        rule: &ActiveModule,
         suspects: &Suspects<'_>,
         active: &ActiveResponses,
         review: &mut Review,
     ) -> Result<(), HostFault> {
         for (path, rewinds) in suspects {
-            if review.score.invariant[1] != InvariantResult::Passes || review.score.has_findings() {
+            if review.score.has_findings() {
                 break;
             }
 
             let mut is_checked = active.writing.contains(*path);
             for rewind in rewinds.iter().rev().take(JUDGED_MAX) {
-                if self.judge_rewind(rewind, active, review)? {
+                if self.judge_rewind(rule, rewind, active, review)? {
                     is_checked = true;
                     break;
                 }
@@ -119,26 +121,30 @@ impl Trial<'_> {
     /// Returns whether the invariant has told anything about the candidate.
     fn judge_rewind(
         &self,
+        rule: &ActiveModule,
         rewind: &Rewind,
         active: &ActiveResponses,
         review: &mut Review,
     ) -> Result<bool, HostFault> {
         let after = run(&self.rehearsed.fork, rewind)?.0.view();
-        let rule = after.registry().get(self.candidate.name()).expect("it serves on the copy");
         let why = match self.judge(rule, &after, None)? {
             InvariantCheck::Broken(why) => why,
             verdict => return Ok(verdict == InvariantCheck::Holds),
         };
         let after_active = run(&self.real_state()?, rewind)?.0.view();
-        if self.judge(rule, &after_active, None)? != InvariantCheck::Holds {
+        if self.judge(rule, &after_active, None)? != InvariantCheck::Holds
+            || self.fails_on_real_rows(rule)?
+        {
             return Ok(false);
         }
 
         let call = &rewind.call;
-        let kind = TrialFindingKind::InvariantByCall.into();
+        let kind = self.broken_by_call(rule).into();
         let finding = TrialFinding { kind, method: call.method.clone(), index: 0, trap: 0 };
         review.score.find(finding, active.shown_request(&call.method, &call.request), &why, None);
-        review.score.invariant[1] = InvariantResult::Fails;
+        if self.is_candidate(rule) {
+            review.score.invariant[1] = InvariantResult::Fails;
+        }
         Ok(true)
     }
 }

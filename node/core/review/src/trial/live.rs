@@ -24,6 +24,7 @@ impl Comparer<'_> {
                 break;
             }
             self.watch(bounds)?;
+            self.branch.expect_room()?;
 
             let command = replay::command_of(&real.entry);
             let changes_a_module =

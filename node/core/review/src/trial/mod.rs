@@ -8,15 +8,16 @@
 //!
 //! The entries find the state that their clients saw, but cover only a few seconds. Remembered
 //! calls cover each method, but find a later state, so commands that fail there are also tried on
-//! their earlier rows (`earlier_rows`). The invariant runs before the calls, and at the end of each
-//! of the two lines.
+//! their earlier rows (`earlier_rows`). The invariants of both versions run before the calls, and
+//! at the end of each of the two lines.
 //!
 //! | file | |
 //! |---|---|
 //! | `branch` | one line of states on the copy, with the way back to its earlier states |
 //! | `compare` | how the responses of the two versions compare |
+//! | `shares` | what each method may use, and its calls beyond that |
 //! | `query` | a remembered query on a copy |
-//! | `blame` | whether the candidate has broken its invariant, and by which call |
+//! | `blame` | whether the candidate has broken an invariant, and by which call |
 
 mod blame;
 mod branch;
@@ -25,11 +26,13 @@ mod earlier_rows;
 mod live;
 mod query;
 mod remembered;
+mod shares;
 
 use balsa_engine::state_machine::{Reader, Tapped};
 use balsa_engine::wasm::{HostFault, Module};
 use balsa_sdk::abi::Kind;
 
+use self::blame::Tried;
 use self::branch::Branch;
 use self::compare::Comparer;
 use self::earlier_rows::Suspects;
@@ -97,8 +100,10 @@ impl Trial<'_> {
             (Part::RememberedCalls, calls_end, &remembered),
             (Part::Timers, remembered.mark(), &remembered),
         ];
-        self.check_invariant(&ends, entries, active, review)?;
-        self.judge_rewinds(&suspects, active, review)
+        for rule in self.check_invariants(&Tried { ends, entries, active }, review)? {
+            self.judge_rewinds(&rule, &suspects, active, review)?;
+        }
+        Ok(())
     }
 
     fn comparer<'a>(

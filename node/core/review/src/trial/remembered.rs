@@ -3,7 +3,7 @@
 //! Each version has its own copy of the same state. The active version runs first, and its
 //! responses are kept for the comparison.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use balsa_engine::command::{Outcome, Reply};
@@ -14,16 +14,13 @@ use balsa_protocol::command::{Alarm, Call, command::Kind};
 use super::branch::Branch;
 use super::compare::{Comparer, End, Pair};
 use super::earlier_rows::Rewound;
+use super::shares::{Shares, TIMER_BYTES};
 use super::{TRAPS_ENOUGH, Trial, query};
 use crate::rehearsal::Unfinished;
 use crate::replay::{self, TIMER, outcome};
 use crate::score::Gap;
 use crate::{Bounds, Candidate, Rewind, Stage};
 
-/// A method's further requests are left out after this much fuel, which is about two seconds.
-const METHOD_FUEL: u64 = 4_000_000_000;
-/// But so many are tried, whatever they cost.
-const METHOD_CALLS_MIN: u64 = 100;
 /// The times to which the clock moves, from now. The last one reaches a monthly job.
 const LEAPS_SECONDS: [u64; 10] = [0, 1, 10, 60, 600, 3_600, 21_600, 86_400, 604_800, 2_764_800];
 /// Entries for the timers that are due at one time. Each runs up to 256 timers.
@@ -38,6 +35,8 @@ pub(crate) struct ActiveResponses {
     pub(super) has_clients: bool,
     /// The commands, and then the queries, each with its response.
     calls: Vec<(Call, End)>,
+    /// The commands that have not run, since their methods had used up their memory.
+    pub(super) left_over: Vec<Call>,
     /// The methods with a command that has written nothing on today's rows.
     pub(super) ending_early: BTreeSet<String>,
     /// The methods with a command that has written there.
@@ -48,24 +47,6 @@ pub(crate) struct ActiveResponses {
     unfinished: Option<String>,
     pub(super) has_failing_timer: bool,
     has_trapping_timer: bool,
-}
-
-/// What the remembered calls of one method have used.
-#[derive(Default)]
-pub(super) struct Spent {
-    calls: u64,
-    fuel: u64,
-}
-
-impl Spent {
-    pub(super) fn add(&mut self, end: &End) {
-        self.calls += 1;
-        self.fuel += end.fuel;
-    }
-
-    pub(super) fn is_enough(&self) -> bool {
-        self.calls >= METHOD_CALLS_MIN && self.fuel >= METHOD_FUEL
-    }
 }
 
 impl ActiveResponses {
@@ -83,6 +64,7 @@ impl ActiveResponses {
             registry: start.registry().clone(),
             has_clients: calls.is_some(),
             calls: Vec::new(),
+            left_over: Vec::new(),
             ending_early: BTreeSet::new(),
             writing: BTreeSet::new(),
             rewound: Vec::new(),
@@ -116,24 +98,29 @@ impl ActiveResponses {
         calls.sort_by_key(|call| self.kind_of(call) == Some(MethodKind::Query));
 
         let mut branch = Branch::of_own_entries(&self.fork_of(start)?)?;
-        let mut spent: BTreeMap<String, Spent> = BTreeMap::new();
+        let mut shares = Shares::among(calls.iter().filter(|call| self.is_command(call)));
         for call in calls {
-            let spent = spent.entry(call.method.clone()).or_default();
-            if spent.is_enough() {
+            if shares.lacks_fuel(&call) {
                 self.gaps.push(Gap::Costly);
                 continue;
             }
+            if self.is_command(&call) && shares.lacks_memory(&call, &branch) {
+                self.left_over.push(call);
+                continue;
+            }
             (bounds.watcher)(Stage::Calling(0), false).map_err(Unfinished)?;
-            branch.expect_room()?;
 
+            let bytes_before = branch.changed_bytes();
             let Some(end) = self.run_call(&call, &mut branch, real)? else {
                 self.gaps.push(Gap::Limit);
                 continue;
             };
-            spent.add(&end);
+            shares.add_fuel(&call, &end);
+            shares.add_memory(&call, bytes_before, &branch);
+
             let has_written =
                 matches!(end.outcome, Outcome::Ok(_)) && branch.tally().written_bytes > 0;
-            if self.kind_of(&call) == Some(MethodKind::Command) {
+            if self.is_command(&call) {
                 let methods = if has_written { &mut self.writing } else { &mut self.ending_early };
                 methods.insert(call.method.clone());
             }
@@ -164,7 +151,7 @@ impl ActiveResponses {
         bounds: &Bounds,
     ) -> Result<(), Unfinished> {
         let calls = self.calls.iter().map(|(call, _)| call);
-        for call in calls.filter(|call| self.kind_of(call) == Some(MethodKind::Command)) {
+        for call in calls.filter(|call| self.is_command(call)) {
             (bounds.watcher)(Stage::Invariant, false).map_err(Unfinished)?;
             run_command(call, branch)?;
         }
@@ -193,8 +180,12 @@ impl ActiveResponses {
         (method.kind == MethodKind::Command || !has_inbox).then_some(method.kind)
     }
 
+    pub(super) fn is_command(&self, call: &Call) -> bool {
+        self.kind_of(call) == Some(MethodKind::Command)
+    }
+
     /// `None` for a query that has taken too long.
-    fn run_call(
+    pub(super) fn run_call(
         &self,
         call: &Call,
         branch: &mut Branch,
@@ -212,10 +203,35 @@ impl Comparer<'_> {
         let active = self.active;
         active.gaps.iter().for_each(|gap| self.review.score.note(*gap));
 
+        let calls = || active.calls.iter().map(|(call, _)| call);
+        let mut shares = Shares::among(calls().filter(|call| active.is_command(call)));
+        let mut left_over = Vec::new();
         for (call, real) in &active.calls {
-            self.try_call(call, real, trial)?;
+            let has_room = !active.is_command(call) || !shares.lacks_memory(call, self.branch);
+            let bytes_before = self.branch.changed_bytes();
+            if has_room && left_over.is_empty() {
+                self.try_call(call, real, trial)?;
+            } else {
+                // The candidate writes more than the active version, so the two states differ now.
+                left_over.push(call);
+                if has_room && active.is_command(call) {
+                    self.run_for_invariant(call, trial)?;
+                }
+            }
+            shares.add_memory(call, bytes_before, self.branch);
         }
+
+        left_over.extend(&active.left_over);
+        trial.try_alone(left_over, active, self.review)?;
         active.unfinished.clone().map_or(Ok(()), |why| Err(Unfinished(why)))
+    }
+
+    /// Runs a command whose response cannot be compared.
+    fn run_for_invariant(&mut self, call: &Call, trial: &Trial<'_>) -> Result<(), Unfinished> {
+        self.watch(trial.bounds)?;
+        run_command(call, self.branch)?;
+        self.branch.name_last(&call.method);
+        Ok(())
     }
 
     /// `real` is the active version's response to `call`.
@@ -248,7 +264,7 @@ impl Comparer<'_> {
             real,
             copy: &copy.shortened(),
             doubt: lacks_metadata.then_some(Gap::Metadata),
-            is_logged: active.kind_of(&call) == Some(MethodKind::Command),
+            is_logged: active.is_command(&call),
         });
         Ok(())
     }
@@ -291,6 +307,7 @@ fn ring_timers(
     bounds: &Bounds,
     mut visit: impl FnMut(&mut Branch, &Reply, bool) -> ControlFlow<()>,
 ) -> Result<bool, Unfinished> {
+    branch.ensure_room(TIMER_BYTES);
     let mut has_skipped = false;
     let now_ms = branch.view().progress().time_ms;
     for seconds in LEAPS_SECONDS {

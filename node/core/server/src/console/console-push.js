@@ -154,8 +154,9 @@ function take(event, attempt) {
   attempt.result = activation(done);
   if (!attempt.isPush) return;
   // A push names its objections only in words, and the history has the report of its review.
-  const advice = attempt.result.refused?.reason?.match(/--allow ((?:trial|pause):[^\s,]+)/);
-  if (advice) attempt.objections.push(advice[1]);
+  const reason = attempt.result.refused?.reason ?? "";
+  const advice = reason.matchAll(/--allow ((?:trial|pause|untried):[^\s,]+)/g);
+  attempt.objections.push(...Array.from(advice, ([, id]) => id));
   latest.modulesRead = "";
 }
 
