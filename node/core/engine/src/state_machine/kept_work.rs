@@ -1,8 +1,8 @@
 //! Background work that an activation need not do, because the review has read the rows.
 //!
 //! A module cannot tell whether the function of an index or a copy is that of the previous version.
-//! So each activation checks all indexes, and begins all copies anew. If the leader has compared the
-//! two versions on every entry, the state machine takes that work back.
+//! So each activation checks all indexes, and begins all copies anew. If the leader has compared
+//! the two versions on every entry, the state machine takes that work back.
 
 use balsa_protocol::command as pb;
 use balsa_sdk::abi::{self, Collection, Phase, Work};

@@ -10,7 +10,7 @@
 //! | `indexes` | which indexes are compared with their maps |
 //! | `unchanged`, `comparison` | which indexes and copies need no work, and how that is proved |
 //! | `conversions` | which work a rollback cannot undo |
-//! | `late_rows`, `late_entries` | the rows that clients write between the copy and the activation |
+//! | `late_rows`, `late_entries` | the rows written between the copy and the activation |
 //! | `timers` | new timers that would start in only some clusters |
 
 mod comparison;
