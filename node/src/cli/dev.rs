@@ -285,9 +285,11 @@ async fn list(
     {
         return Ok(active);
     }
+    // After a refusal, an edit of the settings also has a row for the version that stayed active.
+    let is_of_file = |row: &Activation| row.hash[..] == blake3::hash(wasm).as_bytes()[..];
     let deadline = Instant::now() + push::TIMEOUT;
     while Instant::now() < deadline {
-        match client.module_history(&name).await?.pop() {
+        match client.module_history(&name).await?.pop().filter(is_of_file) {
             Some(last) if !is_new || Some(last.index) != before => return Ok(last),
             _ => sleep(POLL_INTERVAL).await,
         }

@@ -32,6 +32,8 @@ pub(crate) mod trial;
 pub(crate) mod unused;
 pub(crate) mod value;
 
+use tokio::signal::unix::{SignalKind, signal};
+
 pub(crate) use self::error::{Error, Exit, file_error};
 pub(crate) use self::output::Terminal;
 pub(crate) use self::session::{SLOW_TIMEOUT, STREAM_TIMEOUT, Session, TIMEOUT, no_global_dir};
@@ -43,4 +45,16 @@ pub(crate) fn keep_private() {
 
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(work).await.expect("it does not panic")
+}
+
+/// Ends at the first Ctrl-C or SIGTERM after this call. From then on, those no longer end the process.
+pub(crate) fn interrupted() -> impl Future<Output = ()> {
+    let [mut interrupt, mut terminate] = [SignalKind::interrupt(), SignalKind::terminate()]
+        .map(|kind| signal(kind).expect("these signals can be caught"));
+    async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    }
 }

@@ -18,27 +18,46 @@ use super::error::{Error, Exit};
 use super::json::to_json;
 use super::output::{BAD, GOOD, Terminal};
 use super::progress::Progress;
-use super::{session, trial};
+use super::{Session, interrupted, session, trial};
 
 /// Voters may have to compile the largest module.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
-/// Without `--timeout`, a review takes as long as it needs, and all else has [`TIMEOUT`].
+/// Without `--timeout`, a client waits while a review reports progress, and else for [`TIMEOUT`].
 pub(crate) const UNLIMITED: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Each activation writes the SDK's record of the module's collections, even without an `init` or a
 /// migration. Only the JSON output reports so few writes.
 const SDK_WRITES: u64 = 1;
 
-/// Pushes a module, and prints the stages and the result.
+/// Pushes a module, and prints the stages and the result. A timeout ends only the wait, but Ctrl-C
+/// and SIGTERM cancel the push.
 pub(crate) async fn report(
     client: &Client,
-    request: &ModulePushRequest,
-    terminal: &mut Terminal,
+    request: ModulePushRequest,
+    session: &mut Session<'_>,
 ) -> Result<Exit, Error> {
-    let pushed = with_stages("changing the module", terminal, async |on_stage| {
-        push(client, request, on_stage).await
+    let request_id = rand::random_range(1..=u64::MAX);
+    let cancel = ModulePushRequest { request_id, cancel: true, ..ModulePushRequest::default() };
+    let request = ModulePushRequest { request_id, ..request };
+    let timeout = session.global.timeout;
+
+    let pushed = with_stages("changing the module", session.terminal, async |on_stage| {
+        let push =
+            async |on_stage: &(dyn Fn(&Stage) + Sync)| client.module_push(&request, on_stage).await;
+        tokio::select! {
+            pushed = follow(timeout, on_stage, push) => return pushed,
+            () = interrupted() => on_stage(&Stage::other("cancelling the push")),
+        }
+        // The result may be an activation that came first.
+        tokio::select! {
+            pushed = client.module_push(&cancel, &|_| ()) => Ok(pushed?),
+            () = interrupted() => Err(stalled("cancelling the push", "interrupted again".into())),
+            () = tokio::time::sleep(session::TIMEOUT) => {
+                Err(stalled("cancelling the push", no_answer(session::TIMEOUT)))
+            }
+        }
     })
     .await?;
-    report_outcome(client, &pushed, terminal).await
+    report_outcome(client, &pushed, session.terminal).await
 }
 
 /// Prints the result of a change, and the verdict of its review.
@@ -134,13 +153,14 @@ pub(crate) async fn push(
     request: &ModulePushRequest,
     on_stage: &(dyn Fn(&Stage) + Sync),
 ) -> Result<Activation, Error> {
-    follow(request, on_stage, async |on_stage| client.module_push(request, on_stage).await).await
+    follow(Some(UNLIMITED), on_stage, async |on_stage| client.module_push(request, on_stage).await)
+        .await
 }
 
-/// Waits for the result of a push or a check. Without a limit for its review, that is for as long
-/// as the review reports progress.
+/// Waits for the result of a push or a check. Without a `timeout`, which the client enforces, that is
+/// for as long as the review reports progress.
 pub(crate) async fn follow<T>(
-    request: &ModulePushRequest,
+    timeout: Option<Duration>,
     on_stage: &(dyn Fn(&Stage) + Sync),
     call: impl AsyncFnOnce(&(dyn Fn(&Stage) + Sync)) -> Result<T, balsa_client::Error>,
 ) -> Result<T, Error> {
@@ -153,12 +173,11 @@ pub(crate) async fn follow<T>(
         }
     };
 
-    let is_unlimited = request.rehearsal_ms == Some(UNLIMITED.as_millis() as u64);
     let stalls =
         async { while tokio::time::timeout(TIMEOUT, rehearses.notified()).await.is_ok() {} };
     let pushed = tokio::select! {
         pushed = call(&on_stage) => pushed,
-        () = stalls, if is_unlimited => return Err(stalled(&last.lock())),
+        () = stalls, if timeout.is_none() => return Err(stalled(&last.lock(), no_answer(TIMEOUT))),
     };
 
     let stage = last.into_inner();
@@ -170,9 +189,13 @@ pub(crate) async fn follow<T>(
     })
 }
 
-fn stalled(stage: &str) -> Error {
+fn no_answer(time: Duration) -> String {
+    format!("no answer within {time:?}")
+}
+
+fn stalled(stage: &str, last: String) -> Error {
     let stage = if stage.is_empty() { "waiting for a leader" } else { stage };
-    Error::Undecided { stage: stage.into(), last: format!("no answer within {TIMEOUT:?}") }
+    Error::Undecided { stage: stage.into(), last }
 }
 
 /// For [`ModulePushRequest::rehearsal_ms`].

@@ -7,7 +7,7 @@ mod mask;
 mod targets;
 pub mod urls;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use balsa_archive::follow::Options;
 use balsa_archive::seal::Recipient;
 use balsa_archive::store::{self, Place, Store};
 use balsa_protocol::admin::{DesiredState, ModuleSpec};
-use balsa_protocol::command::{ActiveModule, Decided, Limits, Policy, Rule};
+use balsa_protocol::command::{Limits, Policy, Rule};
 use balsa_protocol::ids::ModuleHash;
 use balsa_tls::Mode;
 use bytes::Bytes;
@@ -38,16 +38,6 @@ pub type Endpoints = BTreeMap<String, Result<Arc<Endpoint>, String>>;
 pub fn spec_hash(spec: &ModuleSpec) -> Bytes {
     let fields = ModuleSpec { spec_hash: Bytes::new(), ..spec.clone() };
     ModuleHash::of(&fields.encode_to_vec()).0.to_vec().into()
-}
-
-/// The modules that the files have listed and list no more, until the log has recorded that.
-pub(crate) fn removed(
-    files: &DesiredState,
-    decided: &BTreeMap<String, Decided>,
-) -> BTreeSet<String> {
-    let is_listed = |name: &str| files.modules.iter().any(|spec| spec.name == name);
-    let gone = decided.iter().filter(|(name, last)| !last.spec_hash.is_empty() && !is_listed(name));
-    gone.map(|(name, _)| name.clone()).collect()
 }
 
 /// The configuration and module files of this node.
@@ -140,6 +130,11 @@ impl Held {
     /// Hashes `wasm`.
     pub fn of(wasm: Bytes) -> Self {
         Self { hash: ModuleHash::of(&wasm), wasm }
+    }
+
+    /// The hash, as log entries have it.
+    pub(crate) fn hash_bytes(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.hash.0)
     }
 }
 
@@ -252,22 +247,6 @@ fn majority<T, K: Ord>(
 ) -> Option<T> {
     let mut counts = BTreeMap::new();
     votes.find(|vote| *counts.entry(key(vote)).and_modify(|n| *n += 1).or_insert(1) > voters / 2)
-}
-
-/// The code in the file of `spec`, if that entry is decided, and an operator's code serves in its
-/// place. That of a rejected entry counts only if the operator has acted since.
-pub(crate) fn unused_code(
-    spec: &ModuleSpec,
-    last: &Decided,
-    active: &ActiveModule,
-) -> Option<ModuleHash> {
-    let is_passed_over = last.spec_hash.starts_with(&spec.spec_hash)
-        && (!last.refused || active.generation > last.index);
-    let code = match spec.sha256.is_empty() {
-        true => ModuleHash::try_from(&spec.hash[..]).ok(),
-        false => urls::code_of(spec, last),
-    };
-    code.filter(|code| is_passed_over && active.hash != code.0[..])
 }
 
 #[cfg(test)]

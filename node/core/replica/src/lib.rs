@@ -8,6 +8,7 @@
 //!
 //! | layer | |
 //! |---|---|
+//! | `desired`, `deploy` | what the files ask for; which version of a module is wanted |
 //! | `base` | Raft, the applied state, the volume, read indexes, whether the node serves |
 //! | `health`, `maintenance` | peers, clocks, digests, stalls, readiness; checkpoints, trimming |
 //! | `write`, `read`, `checks`, `join`, `rejoin` | commands; queries; modules; own membership |
@@ -21,6 +22,7 @@ mod admin;
 mod backend;
 mod base;
 mod checks;
+mod deploy;
 pub mod desired;
 mod health;
 mod join;

@@ -10,13 +10,12 @@ use balsa_archive::seal::Seal;
 use balsa_archive::store::{Place, Store};
 use balsa_archive::{Folder, Lock};
 use balsa_engine::clock::wall_clock_ms;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use super::Args;
 use crate::common::output::time;
 use crate::common::source::Nodes;
-use crate::common::{Error, Exit, Session, TIMEOUT, file_error};
+use crate::common::{Error, Exit, Session, TIMEOUT, file_error, interrupted};
 
 const LOCK: &str = ".balsa-lock";
 /// Operators alert if the newest file in a directory, or in its copy, is older than a minute.
@@ -35,14 +34,7 @@ pub(super) async fn run(
     let (store, _lock) = open(place).await?;
     let nodes = Arc::new(Nodes::new(client, limit));
     let archiver = Archiver::new(store, nodes.clone(), options);
-    let [mut interrupt, mut terminate] = [SignalKind::interrupt(), SignalKind::terminate()]
-        .map(|kind| signal(kind).expect("these signals can be caught"));
-    let stop = async {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
-    };
+    let stop = interrupted();
     // It ends when the archiver is dropped.
     let print = async {
         while let Some(line) = lines.recv().await {

@@ -170,9 +170,10 @@ async fn review_on_a_node(
     session: &mut Session<'_>,
 ) -> Result<Reviewed, Error> {
     let client = session.operator(push::UNLIMITED).await?;
+    let timeout = session.global.timeout;
     let request = ModulePushRequest {
         wasm,
-        rehearsal_ms: push::review_ms(session.global.timeout),
+        rehearsal_ms: push::review_ms(timeout),
         skip_trial: args.skip_trial,
         ..args.overrides.request()
     };
@@ -184,7 +185,7 @@ async fn review_on_a_node(
                 on_stage(stage);
             }
         };
-        push::follow(&request, &on_review, async |on_stage| {
+        push::follow(timeout, &on_review, async |on_stage| {
             client.module_verdict(&request, on_stage).await
         })
         .await

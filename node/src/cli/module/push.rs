@@ -8,7 +8,7 @@ use balsa_protocol::admin::ModulePushRequest;
 
 use super::verdict::Overrides;
 use crate::common::code::read_file;
-use crate::common::push::{UNLIMITED, pushed_by, report, review_ms};
+use crate::common::push::{UNLIMITED, pushed_by, report};
 use crate::common::{Error, Exit, Session};
 
 #[derive(Debug, clap::Args)]
@@ -30,12 +30,11 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
     let file = read_file(&args.file, session.terminal)?;
     let client = session.operator(UNLIMITED).await?;
     let request = ModulePushRequest {
-        rehearsal_ms: review_ms(session.global.timeout),
         skip_trial: args.skip_trial,
         without: args.without.clone(),
         pushed_by: pushed_by(),
         wasm: file.into(),
         ..args.overrides.request()
     };
-    report(&client, &request, session.terminal).await
+    report(&client, request, session).await
 }

@@ -44,7 +44,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
         _ => Default::default(),
     };
     request.rollback = Some(Rollback { name, hash: expected.hash, from_hash });
-    let exit = push::report(&client, &request, session.terminal).await?;
+    let exit = push::report(&client, request, session).await?;
     if exit == Exit::Ok {
         notes.iter().for_each(|note| session.terminal.note(&format!("note: {note}")));
     }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use balsa_protocol::admin::unused_file::Why;
 use balsa_protocol::admin::{ModuleSpec, NodeStatus, StageKind, StatusResponse};
 use balsa_protocol::command::Activation;
 use balsa_protocol::ids::ModuleHash;
@@ -28,7 +29,12 @@ pub(crate) struct Args {
 enum Progress<'a> {
     Active(&'a Activation),
     Rejected(&'a Activation),
-    Waiting { stage: String, is_in_review: bool },
+    /// By a newer request, in words.
+    Replaced(&'a str),
+    Waiting {
+        stage: String,
+        is_in_review: bool,
+    },
 }
 
 pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, Error> {
@@ -55,6 +61,11 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
                 if row.index <= earlier && began.elapsed() < files_delay && !is_late =>
             {
                 "this version was rejected before; waiting for newer settings".to_owned()
+            }
+            Progress::Replaced(by) => {
+                let retry = format!("`balsa module retry {name}` deploys it");
+                session.terminal.note(&format!("this version gave way to {by}; {retry}"));
+                return Ok(Exit::Rejected);
             }
             Progress::Active(row) | Progress::Rejected(row) => {
                 return report_outcome(&client, row, session.terminal).await;
@@ -89,10 +100,18 @@ fn specs<'a>(
 fn progress<'a>(
     name: &str,
     hash: &[u8],
-    status: &StatusResponse,
+    status: &'a StatusResponse,
     history: &'a [Activation],
 ) -> Progress<'a> {
     let waiting = |stage: String| Progress::Waiting { stage, is_in_review: false };
+    let unused = status.unused_files.iter().find(|it| it.name == name && it.hash == hash);
+    let unused = unused.and_then(|it| it.why.as_ref());
+    // The code may be active although its settings are refused.
+    let refusal = history.iter().find(|row| unused == Some(&Why::RefusedIndex(row.index)));
+    if let Some(row) = refusal.filter(|row| row.hash == hash) {
+        return Progress::Rejected(row);
+    }
+
     let modules = status.nodes.iter().flat_map(|node| &node.modules);
     let active = modules.filter(|it| it.name == name).max_by_key(|it| it.generation);
     let activation = history.iter().rfind(|row| !is_refused(row)).filter(|row| row.hash == hash);
@@ -114,12 +133,10 @@ fn progress<'a>(
         return waiting(format!("waiting for the files of {}{problem}", names.join(", ")));
     }
 
-    match history.iter().rfind(|row| row.hash == hash) {
-        Some(row) if is_refused(row) => Progress::Rejected(row),
-        Some(_) => waiting(format!(
-            "waiting for the leader; if a push or a rollback has replaced this file's version, \
-             run `balsa module retry {name}`"
-        )),
-        None => waiting("waiting for the leader".into()),
+    match (unused, history.iter().rfind(|row| row.hash == hash)) {
+        (Some(Why::AwaitsUpgrade(_)), _) => waiting("waiting until the upgrade is finished".into()),
+        (Some(Why::ReplacedBy(by)), _) => Progress::Replaced(by),
+        (_, Some(row)) if is_refused(row) => Progress::Rejected(row),
+        _ => waiting("waiting for the leader".into()),
     }
 }

@@ -52,7 +52,7 @@ async fn a_node_without_its_module_file_starts_only_if_it_belongs_to_a_cluster()
     fs::copy(hostile::wasm(), &file).unwrap();
     cluster.start_all();
     cluster.ready().await;
-    let warning = "the built-in key/value store does not serve";
+    let warning = "would lack the built-in key/value store";
     let checked = cluster.balsa(&["config", "check", "balsa.toml"]).await.ends(0);
     assert!(checked.contains(warning) && cluster.nodes[0].log().contains(warning), "{checked}");
     cluster.client().call(&hostile::add(&Uuid::now_v7().to_string(), 5)).await.unwrap();

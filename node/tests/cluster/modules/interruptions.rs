@@ -69,7 +69,6 @@ async fn change(cluster: &mut Cluster, kind: &Kind, step: &str) {
     let ended = push.reaches(step).await;
     assert!(matches!(ended, Ok(None)), "{}: {ended:?}", kind.name);
     cluster.nodes[leader].kill().await;
-    // A change waits for every voter.
     cluster.nodes[leader].start();
     // Like a client: the same push can always be repeated.
     let row = match push.done().await {

@@ -1,5 +1,5 @@
-//! Every voter must be able to run a module before it is activated. If one is silent or lacks
-//! memory, the change waits and names it, and an operator can continue without it.
+//! A change waits for a voter that answers but cannot run the module, unless an operator excludes
+//! that voter. It does not wait for a voter that is silent.
 
 use std::fs;
 use std::time::Duration;
@@ -38,12 +38,20 @@ fn starve(node: &Node) {
     limit(node, Some((kib + 5 * 1024) * 1024));
 }
 
+/// A process that has just started cannot reuse the stack of an earlier compilation.
+pub(super) async fn restart_without_memory(cluster: &mut Cluster, at: usize) {
+    cluster.nodes[at].kill().await;
+    cluster.nodes[at].start();
+    cluster.ready().await;
+    starve(&cluster.nodes[at]);
+}
+
 fn limit(node: &Node, bytes: Option<u64>) {
     prlimit(Some(node.id()), Resource::As, Rlimit { current: bytes, maximum: None }).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_module_change_waits_for_every_voter_unless_an_operator_excludes_it() {
+async fn a_module_change_waits_for_each_voter_that_answers() {
     let first = Abacus::default().wasm();
     // No election is expected, and the node without memory should not become the leader.
     let start = [file(&first)];
@@ -73,17 +81,11 @@ async fn a_module_change_waits_for_every_voter_unless_an_operator_excludes_it() 
     activated(&decided(&cluster, "abacus", &second, 0).await);
     recorders.go_on(50).await;
 
-    // A frozen node: the change waits until an operator excludes it.
+    // A frozen node holds up no file, and a dead one no push.
     let third = Abacus { migrate: Migrate::Well, ..Abacus::version("0.3.0") }.wasm();
     let paused = cluster.follower().await;
-    let name = cluster.nodes[paused].name.clone();
     cluster.nodes[paused].freeze();
     cluster.put_all("abacus.wasm", &third);
-    shows(&cluster, &["waiting for ", &name]).await;
-    stays("it waits", Duration::from_millis(1500), async || rows(&cluster).await == 2).await;
-    recorders.go_on(50).await;
-    let through = cluster.running().last().unwrap();
-    assert_eq!(retry(through, "abacus", &[&name]).await, ["abacus"]);
     activated(&decided(&cluster, "abacus", &third, 0).await);
     recorders.go_on(50).await;
     cluster.nodes[paused].thaw();
@@ -91,22 +93,9 @@ async fn a_module_change_waits_for_every_voter_unless_an_operator_excludes_it() 
     let slept = cluster.nodes[paused].client();
     assert_eq!(total(&slept, "abacus").await.unwrap().version, "0.3.0");
 
-    // The same with a push, which names the node that it does not wait for.
     let fourth = Abacus { migrate: Migrate::Well, ..Abacus::version("0.4.0") }.wasm();
     cluster.nodes[paused].kill().await;
-    let through = cluster.running().next().unwrap();
-    pushes_that_wait_are_few(through).await;
-    let header = ModulePushRequest { without: vec![name], ..ModulePushRequest::default() };
-    // The leader has permits again once it has noticed that the other clients are gone.
-    let row = until("there is room for one more", async || {
-        let push = async || Push::begin(through, &fourth, header.clone()).await?.done().await;
-        match push().await {
-            Ok(row) => Some(row),
-            Err(refused) if refused.code() == Code::ResourceExhausted => None,
-            Err(other) => panic!("{other:?}"),
-        }
-    });
-    activated(&row.await);
+    activated(&push(cluster.running().next().unwrap(), &fourth).await);
     cluster.nodes[paused].start();
     cluster.ready().await;
     recorders.go_on(50).await;
@@ -114,11 +103,37 @@ async fn a_module_change_waits_for_every_voter_unless_an_operator_excludes_it() 
     cluster.assert_same_state().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_excludes_a_voter_that_lacks_memory() {
+    let first = Abacus::default().wasm();
+    let start = [file(&first)];
+    let setup = Setup { raft: Some(SLOW_ELECTIONS), ..untried_files(&start) };
+    let mut cluster = Cluster::start(setup).await;
+    let poor = cluster.follower().await;
+    let name = cluster.nodes[poor].name.clone();
+    restart_without_memory(&mut cluster, poor).await;
+
+    let leader = &cluster.nodes[cluster.leader().await];
+    pushes_that_wait_are_few(leader).await;
+    let second = Abacus { migrate: Migrate::Well, ..Abacus::version("0.2.0") }.wasm();
+    cluster.put_all("abacus.wasm", &second);
+    until("the file waits for the voter", async || {
+        let change = shows(&cluster, &["waiting for ", &name, "no thread"]).await;
+        (change.hash[..] == hash(&second)).then_some(())
+    })
+    .await;
+    assert_eq!(retry(leader, "abacus", &[&name]).await, ["abacus"]);
+    until("the leader has the version", async || {
+        (leader.own_status().await?.modules[0].version == "0.2.0").then_some(())
+    })
+    .await;
+}
+
 /// Each push holds its module while it waits, so the next one is refused until a client
 /// disconnects.
 async fn pushes_that_wait_are_few(node: &Node) {
     // A push of other code would cancel the earlier ones.
-    let wasm = Abacus { migrate: Migrate::Well, ..Abacus::version("0.3.1") }.wasm();
+    let wasm = Abacus { migrate: Migrate::Well, ..Abacus::version("0.1.1") }.wasm();
     let begin = async || {
         let request = ModulePushRequest { skip_trial: true, ..ModulePushRequest::default() };
         Push::begin(node, &wasm, request).await
@@ -129,15 +144,10 @@ async fn pushes_that_wait_are_few(node: &Node) {
         assert_eq!(push.reaches("waiting for ").await.unwrap(), None);
         waiting.push(push);
     }
-    until("the status names the pushed module", async || {
-        let changes = node.status().await?.changes;
-        (changes.iter().filter(|it| it.name == "abacus").count() >= PUSHES_MAX).then_some(())
-    })
-    .await;
     let refused = begin().await.err().expect("one too many");
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused:?}");
     drop(waiting);
-    until("there is room again", async || begin().await.ok()).await;
+    until("there is room again", async || begin().await.ok().map(drop)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -153,17 +163,9 @@ async fn a_change_that_two_leaders_work_on_is_activated_once() {
         cluster.put_all("abacus.wasm", &wasm);
         let old = cluster.one_says(&said, stage).await;
         cluster.nodes[old].freeze();
-        // The next leader does not wait for the frozen one, because of the retry below. So both
-        // work on the change.
-        let new = cluster.leader().await;
-        assert_ne!(new, old);
-        let name = cluster.nodes[old].name.clone();
-        until("the new leader has done it", async || {
-            retry(&cluster.nodes[new], "abacus", &[&name]).await;
-            let rows = history_of(&cluster, "abacus").await;
-            rows.iter().any(|row| row.hash[..] == hash(&wasm)).then_some(())
-        })
-        .await;
+        // The next leader does not wait for the frozen one. So both work on the change.
+        assert_ne!(cluster.leader().await, old);
+        decided(&cluster, "abacus", &wasm, 0).await;
         cluster.nodes[old].thaw();
         cluster.ready().await;
         recorders.go_on(50).await;

@@ -24,28 +24,29 @@ async fn settings_undo_neither_a_push_nor_a_rollback() {
     let [first, second, third] = ["1", "2", "3"].map(almanac::wasm);
     let modules = [file("almanac", &first)];
     let setup = Setup { modules: Some(&modules), ..Setup::default() };
-    let mut cluster = Cluster::start(setup).await;
+    let cluster = Cluster::start(setup).await;
     activated(&push(&cluster.nodes[0], &second).await);
     assert_eq!(set(&cluster, setup, 'a').await, "2");
 
-    // A refused file does not make the old one new.
+    // The settings and the limits of a rejected file's entry still reach the pushed version.
     let other = courier::wasm("other", "1.0.0");
     cluster.put_all("almanac.wasm", &other);
     refused(&decided(&cluster, "almanac", &other, 0).await);
-    for node in &mut cluster.nodes {
-        node.kill().await;
-    }
-    cluster.put_all("almanac.wasm", &first);
-    cluster.start_all();
-    cluster.ready().await;
-    assert_eq!(set(&cluster, setup, 'b').await, "2");
+    activated(&push(&cluster.nodes[0], &almanac::wasm("2.1")).await);
+    assert_eq!(set(&cluster, setup, 'b').await, "2.1");
+    let toml = format!("{}config = {{ b = 1 }}\nmax_bytes = 1234567", cluster.toml(setup));
+    cluster.put_all("balsa.toml", toml.as_bytes());
+    until("the quota holds", async || {
+        (cluster.status().await.nodes[0].modules[0].max_bytes == 1234567).then_some(())
+    })
+    .await;
 
     cluster.put_all("almanac.wasm", &third);
     let row = decided(&cluster, "almanac", &third, 0).await;
     activated(&row);
     cluster.balsa(&["module", "rollback", "almanac"]).await.ends(0);
     cluster.lead(cluster.follower().await).await;
-    assert_eq!(set(&cluster, setup, 'c').await, "2");
+    assert_eq!(set(&cluster, setup, 'c').await, "2.1");
 
     cluster.put_all("almanac.wasm", &first);
     activated(&decided(&cluster, "almanac", &first, row.index).await);

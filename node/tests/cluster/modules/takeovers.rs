@@ -4,8 +4,9 @@
 use std::fs;
 
 use crate::fixtures::abacus::{Abacus, add, total};
-use crate::fixtures::operator::{decided, history_of, refused, retry};
+use crate::fixtures::operator::{decided, history_of, refused};
 use crate::harness::{Cluster, File, SLOW_ELECTIONS, Setup, until};
+use crate::modules::preflight::restart_without_memory;
 use crate::modules::side_by_side::{file, serve};
 use crate::modules::swaps::files;
 
@@ -78,7 +79,6 @@ async fn the_old_module_outlasts_a_refusal(cluster: &mut Cluster, new: &[u8]) {
     cluster.ready().await;
     status_says(cluster, "module old is not in the files any more, but keeps serving").await;
     status_says(cluster, OBJECTION).await;
-    // After a restart, the list first shows that the leader checks the refused file again.
     until("the list shows the objection", async || {
         cluster.balsa(&["module", "list"]).await.ends(0).contains(OBJECTION).then_some(())
     })
@@ -118,6 +118,24 @@ async fn a_module_that_was_refused_beside_another_is_tried_again_when_that_one_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_module_of_the_files_does_not_stop_the_built_in_store() {
+    let cluster = Cluster::start(setup(&[])).await;
+    cluster.balsa(&["put", "greeting", "hello"]).await.ends(0);
+
+    let first = Abacus::default().wasm();
+    cluster.give_all(setup(&[file("abacus", &first)]));
+    serve(&cluster, &["abacus", "kvstore-wasm"]).await;
+    // The leader has taken all steps for these files once it has deployed the next ones.
+    let second = Abacus::version("0.2.0").wasm();
+    cluster.put_all("abacus.wasm", &second);
+    decided(&cluster, "abacus", &second, 0).await;
+    assert_eq!(cluster.balsa(&["get", "greeting"]).await.ends(0).trim(), "hello");
+
+    cluster.balsa(&["module", "drop", "kvstore-wasm", "--yes"]).await.ends(0);
+    serve(&cluster, &["abacus"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_empty_module_keeps_serving_if_its_first_row_comes_just_before_it_would_stop() {
     let old = Abacus { name: "old", starts_empty: true, ..Abacus::default() }.wasm();
     let new = Abacus { name: "new", ..Abacus::version("0.2.0") }.wasm();
@@ -125,23 +143,23 @@ async fn an_empty_module_keeps_serving_if_its_first_row_comes_just_before_it_wou
     let mut cluster = Cluster::start(Setup { raft, ..files(&[file("old", &old)]) }).await;
     serve(&cluster, &["old"]).await;
     let leader = cluster.leader().await;
-    let [absent, follower] = [1, 2].map(|distance| (leader + distance) % 3);
+    let [poor, follower] = [1, 2].map(|distance| (leader + distance) % 3);
 
     // The takeover passes its review, and then waits for a voter.
-    cluster.nodes[absent].kill().await;
-    let absent = cluster.nodes[absent].name.clone();
+    restart_without_memory(&mut cluster, poor).await;
     let said = cluster.said();
     cluster.give_all(Setup { raft, ..files(&[file("new", &new)]) });
-    let stage = format!("waiting for {absent} (it does not answer)");
-    until("only the absent voter is not ready", async || {
-        let changes = cluster.nodes[leader].status().await?.changes;
-        changes.iter().any(|change| change.stage == stage).then_some(())
+    let stage = format!("waiting for {} (", cluster.nodes[poor].name);
+    until("only the voter without memory is not ready", async || {
+        let change = cluster.nodes[leader].status().await?.changes.pop()?;
+        let is_alone = !change.stage.contains("compiling");
+        (change.stage.starts_with(&stage) && is_alone).then_some(())
     })
     .await;
 
     // When the takeover goes on, the command is in the leader's log, but cannot be committed.
-    retry(&cluster.nodes[leader], "new", &[&absent]).await;
     cluster.nodes[follower].freeze();
+    cluster.nodes[poor].kill().await;
     let client = cluster.nodes[leader].client();
     let commit = async {
         cluster.one_says(&said, "stopping old").await;

@@ -108,14 +108,15 @@ impl Client {
     }
 
     /// Activates the module in the pushed wasm. Calls `on_stage` with each stage of the change, and
-    /// returns the result.
+    /// returns the result. After a timeout, the cluster goes on with the change.
     pub async fn module_push(
         &self,
         push: &admin::ModulePushRequest,
         on_stage: &(dyn Fn(&Stage) + Sync),
     ) -> Result<command::Activation, Error> {
+        let request_id = if push.request_id == 0 { rand::random() } else { push.request_id };
         let attempt = |node: Connection, timeout| async move {
-            let mut request = Request::new(push.clone());
+            let mut request = Request::new(admin::ModulePushRequest { request_id, ..push.clone() });
             request.set_timeout(timeout);
             let mut events = OperatorClient::new(node).module_push(request).await?.into_inner();
             decided(&mut events, on_stage).await.map(|checked| checked.activation)

@@ -166,7 +166,10 @@ impl Differences {
 }
 
 fn changed_module(step: &Step) -> Option<&str> {
-    replay::changed_module(step.command.kind.as_ref()?)
+    match step.command.kind.as_ref()? {
+        Kind::Want(want) => Some(&want.name),
+        kind => replay::changed_module(kind),
+    }
 }
 
 /// The entry of `step` for the state with the new version. Of a change of the module, only its

@@ -31,7 +31,7 @@ pub fn of_command(command: pb::Command) -> Option<AuditEntry> {
             return Some(AuditEntry { time_ms, kind, ..of_command(skipped).unwrap_or_default() });
         }
         Kind::Tick(_) | Kind::Upload(_) | Kind::Alarm(_) | Kind::UseVersion(_) => return None,
-        Kind::Answers(_) | Kind::Intent(_) => return None,
+        Kind::Answers(_) | Kind::Intent(_) | Kind::Want(_) => return None,
         // The leader retries held answers by itself.
         Kind::ChangeEffects(change) if change.proposed_by.is_empty() => return None,
         Kind::ChangeEffects(change) => {

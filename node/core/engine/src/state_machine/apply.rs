@@ -195,6 +195,7 @@ impl StateMachine {
             Kind::Intent(intent) => self.apply_intent(&intent, fold),
             Kind::PauseEffects(pause) => Ok(self.pause_effects(pause.paused)),
             Kind::Activate(activate) => self.apply_activate(&activate, context?),
+            Kind::Want(want) => self.apply_want(index, want),
             Kind::Upload(part) => self.apply_upload(&part),
             Kind::Refuse(refuse) => self.apply_refuse(index, refuse),
             Kind::Deactivate(stop) => self.apply_deactivate(index, &stop),
@@ -219,6 +220,7 @@ impl StateMachine {
                 return self.apply_call(index, &call, None, true, fold);
             }
             Some(Kind::Alarm(alarm)) => self.skip_alarm(&alarm.module),
+            Some(Kind::Activate(activate)) => self.skip_activation(index, &activate)?,
             Some(other) => self.skip_effects(other, fold)?,
             None => {}
         }

@@ -103,6 +103,7 @@ mod test_host;
 mod throttle;
 mod uploads;
 mod versions;
+mod wanted;
 
 #[cfg(test)]
 mod tests;

@@ -13,8 +13,8 @@
 //! `balsa_migrate` of the new module runs first, in the same overlay as commands: if it fails, it
 //! leaves nothing behind and the old module still serves. Replicated limits bound what it may use.
 //!
-//! The leader has checked the module and every voter has compiled it before
-//! (`node/modules/change`), so its code is in memory. A node that was away compiles it now, and
+//! The leader has checked the module and the voters have compiled it before
+//! (`leader/modules/change.rs`), so its code is in memory. A node that was away compiles it now, and
 //! applies nothing until then.
 //!
 //! Every decision is a row of the history. Its texts come from the log or from the guest, never
@@ -34,8 +34,9 @@ use super::fork::Deviation;
 use super::modules::kept_code;
 use super::rows::corrupt;
 use super::versions::Feature;
+use super::wanted::{self, Decides};
 use super::{ActiveModule, Registry, StateMachine, history, sdk_rows, uploads};
-use crate::command::{Outcome, Refusal, Reply};
+use crate::command::{Outcome, Refusal, Reply, TrapClass};
 use crate::storage::keys::{self, Key};
 use crate::wasm::{Call, CallResult, Context, Export, HostFault, Module, Rejection};
 
@@ -57,8 +58,11 @@ impl StateMachine {
                 && row.limits == activate.limits
                 && row.config == activate.config
         };
+        if Decides::from(activate).is_outdated(&self.txn)? {
+            return Ok(Reply::refused(Refusal::GenerationMismatch, None));
+        }
         if row.as_ref().is_some_and(is_this) {
-            history::decide(&mut self.txn, name, &activate.decides, context.index, false);
+            Decides::from(activate).accept(&mut self.txn, context.index);
             return Ok(Reply::ok());
         }
         if activate.expected_generation != row.as_ref().map_or(0, |row| row.generation) {
@@ -193,10 +197,9 @@ impl StateMachine {
             warning: None,
         };
         if !self.view.progress.has(Feature::LastingRejections) {
-            history::reconsider(&mut self.txn, name)?;
+            wanted::reconsider(&mut self.txn, name)?;
         }
-        let decides = &change.activate.decides;
-        history::decide(&mut self.txn, name, decides, change.context.index, false);
+        Decides::from(change.activate).accept(&mut self.txn, change.context.index);
         let recorded = change.recorded(version, Event::Activated(activated));
         history::record(&mut self.txn, &recorded)?;
         self.txn.put(Key::Module(name).encode(), row.encode_to_vec());
@@ -339,9 +342,27 @@ impl StateMachine {
         if !history::is_name(&activate.name) {
             return Ok(());
         }
-        let index = change.context.index;
-        history::decide(&mut self.txn, &activate.name, &activate.decides, index, true);
+        Decides::from(activate).refuse(&mut self.txn, change.context.index);
         history::record(&mut self.txn, &change.recorded(version, Event::Refused(refused)))
+    }
+
+    /// Refuses an activation that an operator has skipped, because it crashed every node. If its
+    /// request stayed undecided, the next leader would log the same activation again.
+    pub(super) fn skip_activation(
+        &mut self,
+        index: u64,
+        activate: &pb::Activate,
+    ) -> Result<(), HostFault> {
+        let decides = Decides::from(activate);
+        if activate.decision.is_none() || decides.is_outdated(&self.txn)? {
+            return Ok(());
+        }
+
+        decides.refuse(&mut self.txn, index);
+        let refused = pb::Refused { trap: TrapClass::Skipped as u32, ..Default::default() };
+        let time_ms = self.view.progress.time_ms;
+        let row = recorded(activate, index, time_ms, "", Event::Refused(refused));
+        history::record(&mut self.txn, &row)
     }
 
     /// Records a refusal by the leader's check.
@@ -354,10 +375,12 @@ impl StateMachine {
         if !history::is_name(&refuse.name) {
             return Ok(Reply::refused(Refusal::UnknownModule, None));
         }
-        if refuse.expected_generation != generation {
+        let decides = Decides::from(&refuse);
+        if refuse.expected_generation != generation || decides.is_outdated(&self.txn)? {
             return Ok(Reply::refused(Refusal::GenerationMismatch, None));
         }
-        history::decide(&mut self.txn, &refuse.name, &refuse.decides, index, true);
+
+        decides.refuse(&mut self.txn, index);
         let refused = pb::Refused {
             reason: refuse.reason,
             by_rehearsal: refuse.by_rehearsal,
@@ -390,8 +413,8 @@ impl StateMachine {
         if row.as_ref().is_some_and(|row| row.generation != stop.expected_generation) {
             return Ok(Reply::refused(Refusal::GenerationMismatch, None));
         }
-        if stop.source() == pb::Source::Files && history::is_name(&stop.name) {
-            history::decide_absent(&mut self.txn, &stop.name, index);
+        if stop.source() == pb::Source::Files {
+            wanted::unlist(&mut self.txn, &stop.name, index);
         }
         if let Some(row) = row {
             self.record_end(index, &row, stop.source, &stop.proposed_by, Event::Stopped(true))?;
@@ -475,7 +498,7 @@ impl StateMachine {
 
     /// Forgets that a desired state was refused.
     pub(super) fn apply_retry(&mut self, retry: &pb::Retry) -> Result<Reply, HostFault> {
-        history::reconsider(&mut self.txn, &retry.name)?;
+        wanted::reconsider(&mut self.txn, &retry.name)?;
         Ok(Reply::ok())
     }
 }
@@ -503,17 +526,28 @@ struct Change<'a> {
 
 impl Change<'_> {
     fn recorded(&self, version: &str, outcome: Event) -> pb::Activation {
-        pb::Activation {
-            name: self.activate.name.clone(),
-            index: self.context.index,
-            time_ms: self.context.time_ms,
-            hash: self.hash.0.to_vec().into(),
-            version: version.to_owned(),
-            source: self.activate.source,
-            proposed_by: self.activate.proposed_by.clone(),
-            outcome: Some(outcome),
-            trial: self.activate.trial.clone(),
-            pause_ms: self.activate.pause_ms,
-        }
+        recorded(self.activate, self.context.index, self.context.time_ms, version, outcome)
+    }
+}
+
+/// The row of the history for the entry `activate`.
+fn recorded(
+    activate: &pb::Activate,
+    index: u64,
+    time_ms: u64,
+    version: &str,
+    outcome: Event,
+) -> pb::Activation {
+    pb::Activation {
+        name: activate.name.clone(),
+        index,
+        time_ms,
+        hash: activate.hash.clone(),
+        version: version.to_owned(),
+        source: activate.source,
+        proposed_by: activate.proposed_by.clone(),
+        outcome: Some(outcome),
+        trial: activate.trial.clone(),
+        pause_ms: activate.pause_ms,
     }
 }

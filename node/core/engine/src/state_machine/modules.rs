@@ -206,10 +206,16 @@ impl Registry {
         self.rows.remove(name);
     }
 
+    /// Why no module can be called `name`, in words; `None` if one can.
+    pub fn bad_name(name: &str) -> Option<String> {
+        let is_bad = name.is_empty() || name.len() > MODULE_NAME_BYTES_MAX;
+        is_bad.then(|| format!("a module's name has 1 to {MODULE_NAME_BYTES_MAX} bytes"))
+    }
+
     /// Why `module` cannot be called `name`, in words; `None` if it can.
     pub fn misnamed(name: &str, module: &Module) -> Option<String> {
-        if name.is_empty() || name.len() > MODULE_NAME_BYTES_MAX {
-            return Some(format!("a module's name has 1 to {MODULE_NAME_BYTES_MAX} bytes"));
+        if let Some(why) = Self::bad_name(name) {
+            return Some(why);
         }
         let long = module.methods().iter().find(|method| method.path.len() > METHOD_BYTES_MAX)?;
         Some(format!("the path of method {} is longer than {METHOD_BYTES_MAX} bytes", long.path))

@@ -324,11 +324,6 @@ impl View {
         history::activations(&self.state, module)
     }
 
-    /// The last decided [`ModuleSpec`](balsa_protocol::admin::ModuleSpec), by name of the module.
-    pub fn decisions(&self) -> Result<BTreeMap<String, pb::Decided>, HostFault> {
-        history::decisions(&self.state)
-    }
-
     /// Whether the bytes of the module with this hash are here: uploaded whole and waiting for an
     /// activation, or with a row.
     pub fn has_wasm(&self, hash: ModuleHash) -> Result<bool, HostFault> {

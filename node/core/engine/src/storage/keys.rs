@@ -39,7 +39,7 @@ pub enum Key<'a> {
     },
     /// How much of a module's code has arrived, until it is activated.
     Upload(ModuleHash),
-    /// The last desired state of a module that was decided.
+    /// Which version of a module is wanted.
     Decided(&'a str),
     /// An activation, refusal or end of a module.
     History {

@@ -26,8 +26,8 @@ const ALMANAC: &str = r#"(module
   (func (export "balsa_call") (param i32 i32) (result i32)
     (i64.store (i32.const 0) (call $elected))
     (i64.store (i32.const 8) (call $restored))
-    (drop (call $config (i32.const 16) (i32.const 1)))
-    (call $output (i32.const 0) (i32.const 17))
+    (drop (call $config (i32.const 16) (i32.const 16)))
+    (call $output (i32.const 0) (i32.const 32))
     (i32.const 0)))"#;
 
 /// The module `almanac`. Its `balsa_configure` writes a row if its first setting is `w`.
@@ -42,4 +42,9 @@ pub fn wasm(version: &str) -> Vec<u8> {
 /// What `elected` and `restored` have returned, and the first letter of the settings.
 pub fn told(mut response: Bytes) -> (u64, u64, char) {
     (response.get_u64_le(), response.get_u64_le(), response.get_u8().into())
+}
+
+/// The first 16 bytes of the settings.
+pub fn settings(response: Bytes) -> String {
+    String::from_utf8_lossy(&response[16..]).trim_end_matches('\0').into()
 }

@@ -196,6 +196,10 @@ impl Admin {
     ) -> Events {
         let verb = if push.rollback.is_some() { ROLLED_BACK_BY } else { "pushed by" };
         push.pushed_by = format!("{verb} {}", push.pushed_by);
+        // The push is sent again if the leader changes.
+        if push.request_id == 0 {
+            push.request_id = rand::random_range(1..=u64::MAX);
+        }
         let (this, call) = (self.clone(), Call::PushModule(push));
         let events = run_call(|stages| async move {
             let _permit = permit;
@@ -397,7 +401,7 @@ impl Admin {
         tokio::select! {
             done = forward => done,
             () = self.cluster.gone(self.cluster.term()) => Err(ServiceError::OutcomeUnknown),
-            // The leader gives up the call when its stream is dropped.
+            // The leader stops waiting when its stream is dropped.
             () = stages.closed() => Err(ServiceError::OutcomeUnknown),
         }
     }

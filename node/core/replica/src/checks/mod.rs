@@ -28,7 +28,7 @@ use self::compiler::Compiler;
 use self::last_trials::LastTrials;
 use self::reviews::Reviews;
 use crate::base::{Applied, Base, Quorum};
-use crate::desired;
+use crate::deploy::stored;
 use crate::health::{Agreement, Health};
 use crate::service::{Result, ServiceError};
 
@@ -84,10 +84,18 @@ impl Checks {
         blocking(move || Review::compare(&candidate, old.as_ref(), Some(&view))).await
     }
 
-    /// The modules that the files have removed, and that may still serve.
+    /// The modules that the files have listed and list no more, and that may still serve.
     pub(crate) fn removed(&self, view: &View) -> Result<BTreeSet<String>> {
         let Some(files) = self.agreement.agreed_state() else { return Ok(BTreeSet::new()) };
-        Ok(desired::removed(&files, &view.decisions()?))
+        let mut removed = BTreeSet::new();
+        for name in view.decisions()?.into_keys() {
+            let row = stored::load(view, &name)?;
+            let is_listed = files.modules.iter().any(|spec| spec.name == name);
+            if !is_listed && (row.entry.is_some() || row.is_removed()) {
+                removed.insert(name);
+            }
+        }
+        Ok(removed)
     }
 
     /// The module that has this name, also if it is stopped.

@@ -13,6 +13,7 @@ use balsa_protocol::command::Activation;
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::peer::operate_response::Done;
+use bytes::Bytes;
 
 use crate::checks::{Checks, forecast};
 use crate::service::{Result, ServiceError};
@@ -39,31 +40,38 @@ fn is_rolled_back(history: &[Activation]) -> bool {
     rollbacks.count() % 2 == 1
 }
 
+/// The hash of the code that a rollback activates in `view`.
+pub(crate) fn code(view: &View, rollback: &Rollback) -> Result<Bytes> {
+    let name = &rollback.name;
+    let is_repeated = rollback.hash.is_empty() && is_rolled_back(&view.history(Some(name))?);
+    let active = view.registry().row(name).map(|row| row.hash.clone()).unwrap_or_default();
+    if view.registry().get(name).is_some() && (is_repeated || rollback.hash == active) {
+        return Ok(active);
+    }
+
+    let previous = view.previous(name)?.map_err(ServiceError::Module)?;
+    let fits = |named: &[u8], found: &[u8]| named.is_empty() || named == found;
+    if !fits(&rollback.hash, &previous.hash) || !fits(&rollback.from_hash, &active) {
+        return Err(changed(name));
+    }
+    Ok(previous.hash)
+}
+
+fn changed(name: &str) -> ServiceError {
+    ServiceError::Module(format!(
+        "another version of {name} was activated meanwhile; see `balsa module history`"
+    ))
+}
+
 impl Checks {
     /// Loads the code that a rollback activates. Returns it with the state in which that is so.
-    pub(crate) async fn load_previous(&self, rollback: &Rollback) -> Result<(Module, Arc<View>)> {
+    async fn load_previous(&self, rollback: &Rollback) -> Result<(Module, Arc<View>)> {
         self.quorum.read_index().await?;
-        let (name, view) = (&rollback.name, self.applied.view());
-        let is_repeated = rollback.hash.is_empty() && is_rolled_back(&view.history(Some(name))?);
-        if let Some(active) = view.registry().get(name)
-            && (is_repeated || rollback.hash == active.module.hash().0[..])
-        {
-            return Ok((active.module.clone(), view.clone()));
-        }
-        let previous = view.previous(name)?.map_err(ServiceError::Module)?;
-        let changed = || {
-            ServiceError::Module(format!(
-                "another version of {name} was activated meanwhile; see `balsa module history`"
-            ))
-        };
-        let fits = |named: &[u8], found: &[u8]| named.is_empty() || named == found;
-        let active = view.registry().row(name).map(|row| row.hash.clone()).unwrap_or_default();
-        if !fits(&rollback.hash, &previous.hash) || !fits(&rollback.from_hash, &active) {
-            return Err(changed());
-        }
-        let module = self.compiler.load_stored(&previous.hash, self.applied.reader()).await;
+        let view = self.applied.view();
+        let hash = code(&view, rollback)?;
+        let module = self.compiler.load_stored(&hash, self.applied.reader()).await;
         let module = module.map_err(|why| ServiceError::Module(why.to_string()))?;
-        Ok((module.ok_or_else(changed)?, view))
+        Ok((module.ok_or_else(|| changed(&rollback.name))?, view))
     }
 
     /// Returns the expected outcome of a rollback, and what its operator should know.

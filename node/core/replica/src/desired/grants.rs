@@ -4,12 +4,14 @@
 //! one that checks the new callers. So until it is active, each caller keeps of that module's methods
 //! only those that it may call already. All else in the rules takes effect.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use balsa_engine::policy::{self, Caller, covers};
 use balsa_engine::wasm::MethodKind;
 use balsa_protocol::admin::DesiredState;
-use balsa_protocol::command::{ActiveModule, Decided, People, Policy, Rule};
+use balsa_protocol::command::{ActiveModule, People, Policy, Rule};
+
+use crate::deploy::Deployment;
 
 /// A method of a module that serves.
 pub(crate) struct Served<'a> {
@@ -22,21 +24,16 @@ pub(crate) struct Served<'a> {
 }
 
 /// Whether a voter's files ask for no change of a module's code or settings.
-pub(crate) fn is_settled(
-    files: &DesiredState,
-    active: &ActiveModule,
-    decided: &BTreeMap<String, Decided>,
-) -> bool {
-    let last = decided.get(&active.name).filter(|last| !last.spec_hash.is_empty());
-    let Some(spec) = files.modules.iter().find(|spec| spec.name == active.name) else {
-        // It was pushed, or else it is about to stop.
-        return last.is_none() && !files.delayed_modules.contains(&active.name);
-    };
-
-    let is_accepted =
-        last.is_some_and(|it| !it.refused && it.spec_hash.starts_with(&spec.spec_hash));
-    let is_active = (&spec.hash, &spec.config) == (&active.hash, &active.config);
-    (is_accepted || is_active) && !files.delayed_modules.contains(&active.name)
+pub(crate) fn is_settled(files: &DesiredState, active: &ActiveModule, row: &Deployment) -> bool {
+    if files.delayed_modules.contains(&active.name) {
+        return false;
+    }
+    match files.modules.iter().find(|spec| spec.name == active.name) {
+        Some(spec) => {
+            row.has_accepted(spec) || spec.hash == active.hash && spec.config == active.config
+        }
+        None => !row.stops_without_entry(),
+    }
 }
 
 /// Removes from `next` what it newly grants of pending modules, and returns their names.

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use balsa_protocol::command::{People, Policy, Rule};
 
 use crate::base::{Applied, Base, Files, Lifecycle};
+use crate::deploy::stored;
 use crate::desired::grants::{self, Served};
 use crate::desired::next_policy;
 use crate::health::Agreement;
@@ -70,14 +71,14 @@ impl Rules {
 
         // Files can agree on rules and differ in modules. Those with older rules have no say.
         let (view, mut methods) = (self.applied.view(), Vec::new());
-        let decided = view.decisions().ok()?;
         let is_agreed =
             |own: &Policy| files.iter().filter(|it| it.rules == own.rules).count() > voters / 2;
         let granting: Vec<_> =
             states.values().filter(|it| it.policy.as_ref().is_some_and(is_agreed)).collect();
         for (module, active) in view.registry().iter() {
             let row = view.registry().row(module)?;
-            let settled = granting.iter().filter(|files| grants::is_settled(files, row, &decided));
+            let wanted = stored::load(&view, module).ok()?;
+            let settled = granting.iter().filter(|files| grants::is_settled(files, row, &wanted));
             let is_pending = settled.count() <= voters / 2;
             methods.extend(active.module.methods().iter().map(|method| Served {
                 module,

@@ -13,7 +13,7 @@ use super::closing::Closing;
 use super::edits::Edits;
 use super::effects::Effects;
 use super::members::{ChangeLock, Members};
-use super::modules::{Modules, Notes};
+use super::modules::Modules;
 use super::outbox::Outbox;
 use crate::base::{Applied, Base, Lifecycle, start};
 use crate::checks::Checks;
@@ -51,11 +51,10 @@ impl Leading {
         term: &Arc<Term>,
         checks: &Arc<Checks>,
         change_lock: ChangeLock,
-        notes: Arc<Notes>,
     ) -> Arc<Self> {
         let effects = Effects::new(base, health, writes, term);
         let members = Members::new(base, health, writes, term, &effects, change_lock);
-        let modules = Modules::new(base, health, writes, checks, term, notes);
+        let modules = Modules::new(base, health, writes, checks, term);
         Arc::new(Self {
             applied: base.applied.clone(),
             lifecycle: base.lifecycle.clone(),

@@ -64,7 +64,6 @@ pub(crate) struct Seat {
     writes: Arc<Writes>,
     checks: Arc<Checks>,
     change_lock: members::ChangeLock,
-    notes: Arc<modules::Notes>,
     leading: Mutex<Option<Arc<Leading>>>,
 }
 
@@ -81,7 +80,6 @@ impl Seat {
             writes: writes.clone(),
             checks: checks.clone(),
             change_lock: Arc::default(),
-            notes: Arc::default(),
             leading: Mutex::default(),
         })
     }
@@ -119,7 +117,6 @@ impl Seat {
                 &term,
                 &self.checks,
                 self.change_lock.clone(),
-                self.notes.clone(),
             );
             leading.insert(new).start(base, health);
         }
@@ -140,7 +137,7 @@ mod tests {
     use crate::tests::{leader, until};
     use balsa_protocol::admin::MemberChange;
     use balsa_protocol::admin::member_change::Kind;
-    use balsa_protocol::command::{Retry, command};
+    use balsa_protocol::command::{Tick, command};
 
     #[tokio::test]
     async fn a_repeated_transfer_of_leadership_does_not_go_on_to_a_third_node() {
@@ -187,7 +184,7 @@ mod tests {
         let term = Arc::downgrade(leading.term());
         cluster.resign(cluster.term());
         // Raft would still take it.
-        let late = leading.modules().log_change(command::Kind::Retry(Retry::default())).await;
+        let late = leading.modules().log_change(command::Kind::Tick(Tick {})).await;
         assert_eq!(ServiceError::from(late.unwrap_err()), ServiceError::NotLeader { leader: None });
         drop(leading);
         until(|| term.strong_count() == 0).await;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// Each may use those in earlier rows.
 const LAYERS: [&[&str]; 8] = [
-    &["desired", "readiness", "service", "stream", "target"],
+    &["deploy", "desired", "readiness", "service", "stream", "target"],
     &["base"],
     &["health", "maintenance"],
     &["write", "read", "checks", "join", "rejoin"],

@@ -2,6 +2,7 @@
 
 use balsa_engine::command::Outcome as CallOutcome;
 use balsa_protocol::Stage;
+use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::operate_response::Done;
 use tokio::sync::mpsc;
@@ -26,7 +27,7 @@ impl Takeover {
         let at = wasm.windows(name.len()).position(|bytes| bytes == name).unwrap();
         wasm[at..][..name.len()].copy_from_slice(b"\x12\x05plank");
         let allow = vec!["takeover:board".into()];
-        let push = ModulePushRequest { wasm: wasm.into(), allow, ..Default::default() };
+        let push = ModulePushRequest { wasm: wasm.into(), allow, request_id: 7, ..<_>::default() };
 
         let held = node.0.writes.hold_commands().await;
         let (sender, mut stages) = mpsc::channel(100);
@@ -43,13 +44,15 @@ fn serving(node: &Replica) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_push_that_is_withdrawn_at_the_last_moment_stops_no_module() {
+async fn a_push_that_is_cancelled_at_the_last_moment_stops_no_module() {
     let (node, _dir) = with_module().await;
-    let Takeover { stages, push, held } = Takeover::begin(&node).await;
-    drop((stages, held));
+    let Takeover { stages: _stages, push, held } = Takeover::begin(&node).await;
+    let cancel = ModulePushRequest { request_id: 7, cancel: true, ..<_>::default() };
+    node.0.seat.carry_out(Call::PushModule(cancel), &mpsc::channel(1).0).await.unwrap();
+    drop(held);
 
-    let error = push.await.unwrap().unwrap_err().to_string();
-    assert!(error.contains("withdrawn"), "{error}");
+    let outcome = push.await.unwrap().unwrap().activation.unwrap().outcome;
+    assert!(matches!(outcome, Some(Outcome::Refused(_))), "{outcome:?}");
     assert_eq!(serving(&node), ["board"]);
 }
 

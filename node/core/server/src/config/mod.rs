@@ -451,8 +451,8 @@ impl Config {
             && self.modules.iter().all(|module| module.name != embedded::NAME);
         let replaced = replaced.then(|| {
             format!(
-                "no [[module]] is called {}, so the built-in key/value store does not serve; \
-                 its data is kept",
+                "no [[module]] is called {}, so a new cluster would lack the built-in key/value \
+                 store",
                 embedded::NAME
             )
         });

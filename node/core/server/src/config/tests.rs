@@ -310,8 +310,8 @@ fn probable_mistakes_are_warnings() {
     let module = |name| format!("[[module]]\nname = \"{name}\"\npath = \"a.wasm\"");
     insta::assert_snapshot!(
         load(&module("basket")).warnings().join("\n"),
-        @"no [[module]] is called kvstore-wasm, so the built-in key/value store does not serve; \
-          its data is kept"
+        @"no [[module]] is called kvstore-wasm, so a new cluster would lack the built-in \
+          key/value store"
     );
     assert_eq!(load(&module(embedded::NAME)).warnings(), [""; 0]);
     insta::assert_snapshot!(

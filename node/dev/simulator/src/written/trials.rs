@@ -171,7 +171,12 @@ async fn a_rollback_waits_for_no_trial() -> Rc<World> {
     let (rolled_back, time) = push(follower, request).await;
     assert!(time < SECOND && rolled_back.trial.is_none(), "after {time:?}: {rolled_back:?}");
 
-    // The trial that was cut short does not count.
+    // The rollback has cancelled the file. After a retry, the trial that was cut short does not count.
+    world.reports(leader, "stays active after a rollback").await;
+    assert_eq!(decisions(leader, 4).await, []);
+    let retry = ModuleRetryRequest { name: "books".into(), without: Vec::new() };
+    let operator = World::client_of([leader], PEER_PORT, RECOVERY);
+    operator.module_retry(&retry).await.expect("the leader takes it");
     is_decided(&world, leader, 4, PARTLY_CHECKED).await;
     let trial = decisions(leader, 4).await.remove(0).trial.expect("it has passed");
     assert!(trial.from_index >= rolled_back.index, "{trial:?}");
@@ -194,8 +199,7 @@ async fn rare_queries_at_a_follower_are_tried() -> Rc<World> {
     });
     sleep(4 * SECOND).await;
 
-    let request = ModulePushRequest { rehearsal_ms: Some(60_000), ..of_version(2) };
-    let (row, time) = push(leader, request).await;
+    let (row, time) = push(leader, of_version(2)).await;
     assert!(time < 10 * SECOND, "the push has taken {time:?}");
     let methods = row.trial.expect("new code has a trial").methods;
     // The sample has each request once. Its commands make the two versions' books differ.

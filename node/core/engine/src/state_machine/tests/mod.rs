@@ -34,3 +34,4 @@ mod snapshot_at;
 mod tasks;
 mod turns;
 mod uploads;
+mod wanted;

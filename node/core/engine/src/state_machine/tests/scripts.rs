@@ -461,7 +461,7 @@ impl Runner {
 
     fn decisions(&self) -> Result<String> {
         let mut text = String::new();
-        for (name, pb::Decided { spec_hash, index, refused }) in
+        for (name, pb::Decided { spec_hash, index, refused, .. }) in
             self.machine().reader().view().decisions()?
         {
             let (spec_hash, answer) =

@@ -2,6 +2,7 @@
 
 mod archive;
 mod audience;
+mod deployments;
 mod effects;
 mod evidence;
 mod gauges;
@@ -31,7 +32,7 @@ use parking_lot::Mutex;
 
 use self::warnings::expires_soon;
 use crate::base::{Applied, Base, Files, Lifecycle, Quorum, Restored, Volume};
-use crate::desired::urls;
+use crate::deploy::stored;
 use crate::health::{
     Agreement, Clock, Departure, Elections, Fitness, Health, OtherClusters, PeerStatus, Rules,
     Shrunk, Tasks,
@@ -205,7 +206,8 @@ impl Report {
         let is_active = |name: &str| view.registry().get(name).is_some();
         let names = names::notes(view.policy().pb(), is_active).into_iter();
         let names = names.filter(|_| audience != Audience::Anyone);
-        let warnings = self.warnings(&nodes, &causes, &tasks, audience);
+        let files = self.agreement.agreed_state().unwrap_or_default().modules;
+        let warnings = self.warnings(&nodes, &causes, &tasks, &files, audience);
         if audience != Audience::Operators {
             audience::withhold_settings(&mut nodes, view.registry(), audience);
         }
@@ -225,6 +227,7 @@ impl Report {
             targets: target_status(&view),
             task_runs: self.task_runs(),
             effects_paused: view.are_effects_paused(),
+            unused_files: self.unused_files(&files),
         }
     }
 
@@ -322,10 +325,8 @@ impl Report {
 
     /// The hash to compare with that of active code. A file at a URL has one once it is fetched.
     fn code_hash(&self, spec: &admin::ModuleSpec) -> Bytes {
-        let fetched =
-            || urls::code_of(spec, self.applied.view().decisions().ok()?.get(&spec.name)?);
-        let code = (!spec.sha256.is_empty()).then(fetched).flatten();
-        code.map_or_else(|| spec.hash.clone(), |code| code.0.to_vec().into())
+        let fetched = || stored::load(&self.applied.view(), &spec.name).ok()?.code_of(spec);
+        (!spec.sha256.is_empty()).then(fetched).flatten().unwrap_or_else(|| spec.hash.clone())
     }
 
     fn role(&self, state: Role) -> &'static str {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use balsa_engine::clock::wall_clock_ms;
 use balsa_engine::command::{Refusal, TrapClass};
 use balsa_engine::wasm::embedded;
-use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::ids::{NodeId, short};
 use balsa_protocol::{admin, command, peer};
 use balsa_review::compare::unmet_needs;
@@ -24,6 +23,7 @@ impl Report {
         nodes: &[admin::NodeStatus],
         causes: &BTreeMap<u64, peer::Causes>,
         tasks: &[admin::Task],
+        files: &[admin::ModuleSpec],
         audience: Audience,
     ) -> Vec<String> {
         let mut warnings: Vec<_> = self.lifecycle.undecided().into_iter().collect();
@@ -56,12 +56,8 @@ impl Report {
         warnings.extend(super::archive::warnings(nodes, wall_clock_ms()));
         warnings.extend(self.rules.rules_warning());
         warnings.extend(self.rules.waiting_callers());
-        let specs = self.agreement.agreed_state().map(|state| state.modules).unwrap_or_default();
-        warnings.extend(specs.iter().filter_map(unchecked_in_words));
-        let decided = view.decisions().unwrap_or_default();
-        warnings.extend(specs.iter().filter_map(|spec| {
-            unused_in_words(spec, decided.get(&spec.name)?, view.registry().row(&spec.name)?)
-        }));
+        warnings.extend(files.iter().filter_map(unchecked_in_words));
+        warnings.extend(self.differences(files));
         warnings.extend(open_in_words(nodes));
         warnings.extend(open_peers_in_words(nodes));
         warnings.extend(versions::held(nodes, self.applied.apply_version()));
@@ -69,20 +65,6 @@ impl Report {
         let outdated = || versions::outdated(nodes, self.applied.apply_version());
         warnings.extend(self.lifecycle.beside_older().or_else(outdated));
         warnings
-    }
-
-    /// Refusals of modules that are in the desired state.
-    pub(super) fn refused_modules(&self) -> Vec<(command::Activation, command::Refused)> {
-        let view = self.applied.view();
-        let decisions = view.decisions().unwrap_or_default();
-        let refused = decisions.iter().filter(|(_, decided)| decided.refused);
-        let row = |(name, decided): (&String, &command::Decided)| {
-            let mut history = view.history(Some(name)).ok()?.into_iter();
-            let mut row = history.find(|row| row.index == decided.index)?;
-            let Some(Outcome::Refused(refused)) = row.outcome.take() else { return None };
-            Some((row, refused))
-        };
-        refused.filter_map(row).collect()
     }
 
     /// Nodes whose files differ from those of a majority, or all nodes if there is no majority.
@@ -142,21 +124,6 @@ fn unchecked_in_words(spec: &admin::ModuleSpec) -> Option<String> {
             spec.name
         )
     })
-}
-
-/// A warning if an operator has replaced the version that the files have.
-fn unused_in_words(
-    spec: &admin::ModuleSpec,
-    last: &command::Decided,
-    active: &command::ActiveModule,
-) -> Option<String> {
-    let file = crate::desired::unused_code(spec, last, active)?.short();
-    let command::ActiveModule { name, version, hash, .. } = active;
-    Some(format!(
-        "module {name}: the files have {file}, but a push or a rollback has activated {version} \
-         {}; put that version into the files, or deploy the file with `balsa module retry {name}`",
-        short(hash)
-    ))
 }
 
 /// A warning if this version of the built-in store is older than the one in the binary.

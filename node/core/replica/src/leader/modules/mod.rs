@@ -1,48 +1,49 @@
-//! Modules: the desired ones, and how the leader activates them.
+//! Carries out the [plan](crate::deploy) for each module.
 //!
 //! ```text
-//! files of each node ─▶ desired state, exchanged every second ─▶ the same on a majority of voters?
-//!                                                                   │ yes, and not decided yet
-//!                                                                   ▼ ([`reconcile`])
-//! an operator's push ([`operate`]) ──────────▶ a change, conducted by the leader ([`change`])
-//!                                                                   │ asks every voter
-//!                                                                   ▼ ([`preflight`])
-//!                                                Activate or Refuse in the log, and in the history
+//! the files of a majority ([`reconcile`]) ─┐
+//!                                          ├─▶ Want ─▶ a review ([`change`]) ─▶ Activate or Refuse
+//! a push, rollback or retry ([`operate`]) ─┘
 //! ```
 //!
-//! Nothing is remembered outside the log: a new leader sees the same files and the same decisions,
-//! and goes on. Two leaders may conduct the same change; the log takes one of them.
+//! Only the log says what is wanted, so a new leader reads the same [rows](rows), and goes on. The
+//! leader's [notes](notes) have only texts of progress, and the code of pushes.
 
 mod change;
-mod fetch;
+mod code;
 mod notes;
 mod operate;
+mod policy;
 mod preflight;
 mod reconcile;
 mod review;
-mod settled;
+mod rows;
 mod takeover;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use balsa_consensus::cluster::Cluster;
 use balsa_consensus::fatal::Fatal;
-use balsa_protocol::ids::short;
-use balsa_protocol::{admin, command as pb};
+use balsa_engine::command::{Outcome, Refusal};
+use balsa_engine::wasm::HostFault;
+use balsa_protocol::admin;
+use balsa_protocol::command::command::Kind;
+use bytes::Bytes;
 
-pub(super) use self::notes::Notes;
-use self::reconcile::is_undecided;
-use self::takeover::Kept;
+use self::notes::Notes;
+use self::rows::Rows;
 use crate::base::{Applied, Base, Files, Lifecycle, Quorum};
 use crate::checks::Checks;
-use crate::health::{Agreement, Health, Rules};
+use crate::health::{Agreement, Health, PeerStatus, Rules};
 use crate::leader::Term;
-use crate::service::why_refused;
-use crate::write::Writes;
+use crate::service::{Result, ServiceError};
+use crate::write::{Writes, decode};
 
 /// How long a module may take from one node to another: 32 MiB at 5 Mbit/s.
 pub(crate) const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long one proposal may take.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Changes modules, limits and rules during one term.
 pub(crate) struct Modules {
@@ -52,14 +53,48 @@ pub(crate) struct Modules {
     quorum: Arc<Quorum>,
     files: Files,
     fatal: Fatal,
+    peers: Arc<PeerStatus>,
     agreement: Arc<Agreement>,
     rules: Arc<Rules>,
     writes: Arc<Writes>,
     checks: Arc<Checks>,
     term: Arc<Term>,
-    notes: Arc<Notes>,
+    rows: Rows,
+    notes: Notes,
     /// Held from reading the policy until the next one is logged.
     policy_lock: tokio::sync::Mutex<()>,
+}
+
+/// Why a change was not decided.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(in crate::leader) enum Undecided {
+    /// The change may be tried again.
+    #[error(transparent)]
+    Service(#[from] ServiceError),
+    /// The module's row asks for something else by now.
+    #[error("the change is no longer wanted")]
+    Cancelled,
+    /// The upload has expired, or there are other voters or modules: the change begins anew.
+    #[error("the cluster has changed meanwhile")]
+    Outdated,
+    /// By the log, at this index.
+    #[error("{0}")]
+    Refused(Refusal, u64),
+}
+
+impl From<HostFault> for Undecided {
+    fn from(fault: HostFault) -> Self {
+        Self::Service(fault.into())
+    }
+}
+
+impl From<Undecided> for ServiceError {
+    fn from(why: Undecided) -> Self {
+        match why {
+            Undecided::Service(error) => error,
+            other => Self::Module(other.to_string()),
+        }
+    }
 }
 
 impl Modules {
@@ -69,7 +104,6 @@ impl Modules {
         writes: &Arc<Writes>,
         checks: &Arc<Checks>,
         term: &Arc<Term>,
-        notes: Arc<Notes>,
     ) -> Arc<Self> {
         Arc::new(Self {
             cluster: base.cluster.clone(),
@@ -78,67 +112,52 @@ impl Modules {
             quorum: base.quorum.clone(),
             files: base.files.clone(),
             fatal: base.fatal.clone(),
+            peers: health.peers.clone(),
             agreement: health.agreement.clone(),
             rules: health.rules.clone(),
             writes: writes.clone(),
             checks: checks.clone(),
             term: term.clone(),
-            notes,
+            rows: Rows::default(),
+            notes: Notes::default(),
             policy_lock: tokio::sync::Mutex::default(),
         })
     }
 
-    /// Why changes for the files cannot go on, for `status`.
+    /// Why changes cannot go on, for `status`.
     pub(crate) fn problems(&self) -> Vec<String> {
-        let mut failures = self.notes.failures.lock().clone();
-        let mut problems = Vec::new();
-        for change in self.notes.running.lock().values() {
-            failures.remove(&change.status.name);
-            problems.extend(change.problem.clone());
-        }
-
-        let specs = self.agreement.agreed_state().map(|state| state.modules).unwrap_or_default();
-        let decided = self.applied.view().decisions().unwrap_or_default();
-        for spec in specs.iter().filter(|spec| is_undecided(spec, &decided)) {
-            let say =
-                |why| format!("module {}: its change has failed, and is retried: {why}", spec.name);
-            problems.extend(failures.remove(&spec.name).map(say));
-        }
-
-        let registry = self.applied.reader().registry();
-        let serves = |kept: &&Kept| registry.get(&kept.name).is_some();
-        problems.extend(self.notes.kept.lock().iter().filter(serves).map(Kept::in_words));
-        problems
+        self.notes.problems()
     }
 
     /// The changes under way, for `status`.
     pub(crate) fn running(&self) -> Vec<admin::Change> {
-        self.notes.running.lock().values().map(|change| change.status.clone()).collect()
+        self.notes.running()
     }
-}
 
-/// Logs what was decided.
-fn log_decision(row: &pb::Activation) {
-    let (module, version, index) = (&row.name, &row.version, row.index);
-    let hash = short(&row.hash);
-    match &row.outcome {
-        Some(pb::activation::Outcome::Activated(done)) => {
-            let (from, fuel) = (&done.from_version, done.fuel);
-            tracing::info!(module, version, hash, index, from, fuel, "activated");
-            if let Some(warning) = &done.warning {
-                tracing::warn!(module, index, "{warning}");
-            }
+    /// Logs an entry about modules; returns its index, as of which the state can be read here, and
+    /// its result.
+    pub(in crate::leader) async fn log_change(
+        &self,
+        kind: Kind,
+    ) -> Result<(u64, Bytes), Undecided> {
+        // This node may lead again, and have decided otherwise since.
+        self.expect_term()?;
+
+        let deadline = Instant::now() + PROPOSAL_TIMEOUT;
+        let reply = self.writes.propose(None, kind, deadline).await?;
+        self.applied.wait_published(reply.index, deadline).await?;
+        if let Some(detail) = &reply.trap_detail {
+            tracing::warn!(index = reply.index, "a module was refused: {detail}");
         }
-        Some(pb::activation::Outcome::Refused(refused)) => {
-            let why = why_refused(refused);
-            tracing::error!(
-                module,
-                version,
-                hash,
-                index,
-                "refused; the active module stays: {why}"
-            );
+
+        match decode(reply.outcome)? {
+            Outcome::Ok(result) => Ok((reply.index, result)),
+            Outcome::Refused(refusal) => Err(Undecided::Refused(refusal, reply.index)),
+            Outcome::Status(_) | Outcome::Trap(_) => unreachable!("only calls end so"),
         }
-        _ => {}
+    }
+
+    fn expect_term(&self) -> Result<()> {
+        if self.term.holds() { Ok(()) } else { Err(ServiceError::NotLeader { leader: None }) }
     }
 }

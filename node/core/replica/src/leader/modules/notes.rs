@@ -1,230 +1,211 @@
-//! What the log does not say about changes of modules.
+//! What a leader knows of changes besides the log. No decision about a version depends on it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use balsa_engine::state_machine::View;
-use balsa_protocol::ids::ModuleHash;
 use balsa_protocol::{Stage, admin, command as pb};
 use balsa_review::compare::Services;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::sync::broadcast;
 
-use super::takeover::Kept;
-use crate::desired::urls;
+use crate::deploy::plan::Job;
+use crate::desired::Held;
 
-/// A change under way.
-pub(super) struct Running {
-    pub(super) status: admin::Change,
-    /// Why its file cannot be fetched, or does not fit other modules.
-    pub(super) problem: Option<String>,
-    is_rollback: bool,
-    /// For a push: whether a later push has other code.
-    is_superseded: bool,
+/// Events that a slow operator has not read yet. Beyond this, the operator misses stages.
+const EVENTS_MAX: usize = 1024;
+
+pub(super) struct Notes {
+    inner: Mutex<Inner>,
+    events: broadcast::Sender<Event>,
 }
 
-/// A push that has come while an entry of the files was undecided.
-struct Overtaking {
-    spec_hash: Bytes,
-    code: ModuleHash,
+/// A change of the module `name` has reached a stage. `None`: the change has ended.
+#[derive(Debug, Clone)]
+pub(super) struct Event {
+    pub(super) name: String,
+    pub(super) stage: Option<Stage>,
 }
 
-/// All terms share these notes: a change can outlast its own term, and an excuse holds when this
-/// node wins again.
 #[derive(Default)]
-pub(in crate::leader) struct Notes {
-    pub(super) running: Mutex<BTreeMap<u64, Running>>,
-    /// By name of a module: the last decision that records files. A retry deletes it in the state.
-    pub(super) fetched: Mutex<BTreeMap<String, pb::Decided>>,
-    /// Why changes for the files failed at the last attempt, by name of the module.
-    pub(super) failures: Mutex<BTreeMap<String, String>>,
-    /// By name of a module: the entry of the files that an operator has retried, and the nodes that
-    /// its change does not wait for.
-    excused: Mutex<BTreeMap<String, (Bytes, Vec<String>)>>,
-    /// The refused entries of the files that this process has checked, by their hashes.
-    pub(super) checked: Mutex<BTreeSet<Bytes>>,
-    /// The services of entries of the files, by their hashes. `None`: the file is not a module.
-    pub(super) claims: Mutex<BTreeMap<Bytes, Option<Services>>>,
-    /// By name of a module.
-    overtaking: Mutex<BTreeMap<String, Overtaking>>,
-    /// The removed modules that wait for a successor.
-    pub(super) kept: Mutex<Vec<Kept>>,
+struct Inner {
+    /// By their numbers. A cancelled change can take a moment to end, so a module can have two.
+    running: BTreeMap<u64, Running>,
+    last_number: u64,
+    modules: BTreeMap<String, OfModule>,
+    /// For each removed module that keeps serving, why it does.
+    kept: Vec<String>,
 }
 
-impl Running {
-    fn is_push_of(&self, name: &str) -> bool {
-        self.status.name == name && self.status.source() == pb::Source::Push && !self.is_rollback
+struct Running {
+    job: Job,
+    /// The log index that was applied when the change began.
+    begun_at: u64,
+    status: admin::Change,
+    /// Why its file cannot be fetched, or does not fit other modules.
+    problem: Option<String>,
+}
+
+#[derive(Default)]
+struct OfModule {
+    /// The code of the newest push, which is not in the log until it has passed its review.
+    pushed: Option<Held>,
+    /// Why the last attempt of a change has failed.
+    failure: Option<String>,
+    /// The log index of the last decision, and its row with the warnings that are not stored.
+    outcome: Option<(u64, pb::Activation)>,
+    /// The hash in the entry of the files, and the services of its code. `None`: it is no module.
+    claims: Option<(Bytes, Option<Services>)>,
+}
+
+impl Default for Notes {
+    fn default() -> Self {
+        Self { inner: Mutex::default(), events: broadcast::Sender::new(EVENTS_MAX) }
     }
 }
 
 impl Notes {
-    /// Shows a change in `status`, until it is dropped; returns its number there.
-    pub(super) fn show(
-        &self,
-        hash: ModuleHash,
-        name: &str,
-        source: pb::Source,
-        wanted_by: &str,
-    ) -> u64 {
-        let status = admin::Change {
-            name: name.to_owned(),
-            hash: hash.0.to_vec().into(),
-            wanted_by: wanted_by.to_owned(),
-            source: source.into(),
-            stage: "beginning".to_owned(),
-            stage_kind: admin::StageKind::Other.into(),
-            since_ms: balsa_engine::clock::wall_clock_ms(),
-        };
-        let mut running = self.running.lock();
-        let number = running.last_key_value().map_or(0, |(last, _)| last + 1);
-        running.insert(
-            number,
-            Running { status, problem: None, is_rollback: false, is_superseded: false },
-        );
-        number
+    fn with<T>(&self, name: &str, act: impl FnOnce(&mut OfModule) -> T) -> T {
+        act(self.inner.lock().modules.entry(name.into()).or_default())
     }
 
-    /// Whether this is a new stage of the change.
-    pub(super) fn set_stage(&self, number: u64, stage: &Stage) -> bool {
-        let mut running = self.running.lock();
-        let Some(Running { status: change, .. }) = running.get_mut(&number) else { return false };
-        let is_new = change.stage != stage.text;
-        change.stage.clone_from(&stage.text);
-        change.set_stage_kind(stage.kind);
-        is_new
+    fn of<T>(&self, name: &str, read: impl FnOnce(&OfModule) -> Option<T>) -> Option<T> {
+        self.inner.lock().modules.get(name).and_then(read)
     }
 
-    pub(super) fn set_rollback(&self, number: u64) {
-        self.running.lock().entry(number).and_modify(|change| change.is_rollback = true);
+    /// The modules that there are notes about.
+    pub(super) fn names(&self) -> Vec<String> {
+        self.inner.lock().modules.keys().cloned().collect()
+    }
+
+    /// Shows a change in `status` until it ends, and returns its number. `None`: a change for the
+    /// same job is running.
+    pub(super) fn begin(&self, job: &Job, begun_at: u64, status: admin::Change) -> Option<u64> {
+        let mut inner = self.inner.lock();
+        if inner.running.values().any(|it| it.status.name == status.name && it.job == *job) {
+            return None;
+        }
+        inner.last_number += 1;
+        let number = inner.last_number;
+        inner.running.insert(number, Running { job: job.clone(), begun_at, status, problem: None });
+        Some(number)
+    }
+
+    pub(super) fn end(&self, number: u64) {
+        let ended = self.inner.lock().running.remove(&number).expect("a change ends once");
+        let _ = self.events.send(Event { name: ended.status.name, stage: None });
+    }
+
+    fn update<T>(&self, number: u64, act: impl FnOnce(&mut Running) -> T) -> T {
+        act(self.inner.lock().running.get_mut(&number).expect("the change is running"))
+    }
+
+    /// Returns whether this is a new stage of the change.
+    pub(super) fn set_stage(&self, number: u64, stage: Stage) -> bool {
+        let name = self.update(number, |Running { status, .. }| {
+            status.set_stage_kind(stage.kind);
+            let old = std::mem::replace(&mut status.stage, stage.text.clone());
+            (old != stage.text).then(|| status.name.clone())
+        });
+        name.map(|name| drop(self.events.send(Event { name, stage: Some(stage) }))).is_some()
     }
 
     pub(super) fn set_problem(&self, number: u64, problem: Option<String>) {
-        self.running.lock().entry(number).and_modify(|change| change.problem = problem);
+        self.update(number, |change| change.problem = problem);
     }
 
-    /// Notes the name of a pushed module, which is known once its code has loaded. Of two pushes of
-    /// other code, the later one counts.
-    pub(super) fn set_name(&self, number: u64, name: &str) {
-        let mut running = self.running.lock();
-        running.entry(number).and_modify(|change| name.clone_into(&mut change.status.name));
-
-        let mut pushes: Vec<_> =
-            running.values_mut().filter(|change| change.is_push_of(name)).collect();
-        let Some((last, earlier)) = pushes.split_last_mut() else { return };
-        for push in earlier {
-            push.is_superseded |= push.status.hash != last.status.hash;
-        }
-    }
-
-    pub(super) fn name_of(&self, number: u64) -> Option<String> {
-        self.running.lock().get(&number).map(|change| change.status.name.clone())
-    }
-
-    pub(super) fn is_superseded(&self, number: u64) -> bool {
-        self.running.lock().get(&number).is_some_and(|change| change.is_superseded)
-    }
-
-    /// Whether a change for the files, or a rollback, of this module is under way. A push does not
-    /// count: new settings need not wait for it.
-    pub(super) fn is_changing(&self, name: &str) -> bool {
-        self.running
-            .lock()
-            .values()
-            .any(|change| change.status.name == name && !change.is_push_of(name))
-    }
-
-    pub(super) fn is_pushed(&self, name: &str) -> bool {
-        self.running.lock().values().any(|change| change.is_push_of(name))
-    }
-
-    /// Notes that the file of a change was fetched.
-    pub(super) fn set_code(&self, number: u64, hash: ModuleHash) {
-        self.running.lock().entry(number).and_modify(|change| {
+    /// Notes that the change has found its code.
+    pub(super) fn set_code(&self, number: u64, hash: Bytes) {
+        self.update(number, |change| {
             change.problem = None;
-            change.status.hash = hash.0.to_vec().into();
+            change.status.hash = hash;
         });
     }
 
-    /// Notes that a push is about to activate `code`, before this entry of the files is decided.
-    pub(super) fn overtake(&self, spec: &admin::ModuleSpec, code: ModuleHash) {
-        let push = Overtaking { spec_hash: spec.spec_hash.clone(), code };
-        self.overtaking.lock().insert(spec.name.clone(), push);
+    /// The later events of all modules, and the present stage of a change of `name` to this code.
+    pub(super) fn follow(
+        &self,
+        name: &str,
+        hash: &[u8],
+    ) -> (broadcast::Receiver<Event>, Option<Stage>) {
+        let inner = self.inner.lock();
+        let mut changes = inner.running.values().map(|change| &change.status);
+        let change = changes.find(|it| it.name == name && it.hash == hash);
+        let stage = change.map(|it| Stage { kind: it.stage_kind(), text: it.stage.clone() });
+        (self.events.subscribe(), stage)
     }
 
-    /// Whether such an entry of this module is still undecided.
-    pub(super) fn is_overtaking(&self, name: &str) -> bool {
-        self.overtaking.lock().contains_key(name)
+    /// Whether the change that has decided about this code at `index` is still adding warnings.
+    pub(super) fn is_finishing(&self, name: &str, hash: &[u8], index: u64) -> bool {
+        let is_it =
+            |it: &Running| it.status.name == name && it.status.hash == hash && it.begun_at < index;
+        self.inner.lock().running.values().any(is_it)
     }
 
-    /// Whether such a push has succeeded.
-    pub(super) fn is_overtaken(&self, spec: &admin::ModuleSpec, view: &View) -> bool {
-        let active = view.registry().get(&spec.name).map(|active| active.module.hash());
-        let is_active =
-            |push: &Overtaking| push.spec_hash == spec.spec_hash && active == Some(push.code);
-        self.overtaking.lock().get(&spec.name).is_some_and(is_active)
+    pub(super) fn set_outcome(&self, name: &str, index: u64, recorded: pb::Activation) {
+        self.with(name, |notes| {
+            notes.failure = None;
+            notes.outcome = Some((index, recorded));
+        });
     }
 
-    pub(super) fn remember_fetched(&self, decided: &BTreeMap<String, pb::Decided>) {
-        let with_files = decided.iter().filter(|(_, last)| urls::fetched(last).next().is_some());
-        self.fetched.lock().extend(with_files.map(|(name, last)| (name.clone(), last.clone())));
+    /// The result of the decision at `index`, if this leader has made it.
+    pub(super) fn outcome(&self, name: &str, index: u64) -> Option<pb::Activation> {
+        self.of(name, |notes| notes.outcome.clone().filter(|(at, _)| *at == index)).map(|it| it.1)
     }
 
-    /// Logs each new reason why a change for the files failed.
-    pub(super) fn log_failure(&self, name: &str, why: String) {
-        let mut failures = self.failures.lock();
-        if failures.get(name) != Some(&why) {
+    pub(super) fn set_pushed(&self, name: &str, code: Held) {
+        self.with(name, |notes| notes.pushed = Some(code));
+    }
+
+    pub(super) fn pushed(&self, name: &str) -> Option<Held> {
+        self.of(name, |notes| notes.pushed.clone())
+    }
+
+    pub(super) fn set_claims(&self, name: &str, entry: &Bytes, services: Option<Services>) {
+        self.with(name, |notes| notes.claims = Some((entry.clone(), services)));
+    }
+
+    /// The services of the file that has the hash `entry` in its entry, if they are known.
+    pub(super) fn claims(&self, name: &str, entry: &Bytes) -> Option<Option<Services>> {
+        self.of(name, |notes| notes.claims.clone().filter(|(of, _)| of == entry)).map(|it| it.1)
+    }
+
+    pub(super) fn set_kept(&self, kept: Vec<String>) {
+        self.inner.lock().kept = kept;
+    }
+
+    /// Logs each new reason why a change has failed.
+    pub(super) fn fail(&self, name: &str, why: String) {
+        if self.with(name, |notes| notes.failure.replace(why.clone())).as_ref() != Some(&why) {
             tracing::warn!(module = name, "the change failed, and is retried: {why}");
-            failures.insert(name.to_owned(), why);
         }
     }
 
-    /// Removes the notes about a change that was decided.
+    pub(super) fn has_failed(&self, name: &str) -> bool {
+        self.of(name, |notes| notes.failure.clone()).is_some()
+    }
+
+    /// Notes that nothing is pending for the module.
     pub(super) fn forget(&self, name: &str) {
-        self.failures.lock().remove(name);
-        self.excused.lock().remove(name);
-        self.overtaking.lock().remove(name);
+        if let Some(notes) = self.inner.lock().modules.get_mut(name) {
+            notes.pushed = None;
+            notes.failure = None;
+        }
     }
 
-    /// Lets the change to this entry of the files go on without these nodes.
-    pub(super) fn excuse(&self, spec: &admin::ModuleSpec, nodes: &[String]) {
-        self.excused.lock().insert(spec.name.clone(), (spec.spec_hash.clone(), nodes.to_vec()));
-        self.overtaking.lock().remove(&spec.name);
+    pub(super) fn running(&self) -> Vec<admin::Change> {
+        self.inner.lock().running.values().map(|change| change.status.clone()).collect()
     }
 
-    /// Whether an operator has asked to decide this entry of the files again.
-    pub(super) fn is_retried(&self, spec: &admin::ModuleSpec) -> bool {
-        self.excused.lock().get(&spec.name).is_some_and(|(hash, _)| *hash == spec.spec_hash)
-    }
-
-    /// Whether a rollback of this module is under way.
-    pub(super) fn is_rolled_back(&self, name: &str) -> bool {
-        self.running.lock().values().any(|change| change.is_rollback && change.status.name == name)
-    }
-
-    pub(super) fn excused(&self, spec: &admin::ModuleSpec) -> Vec<String> {
-        let excused = self.excused.lock();
-        let nodes = excused.get(&spec.name).filter(|(spec_hash, _)| *spec_hash == spec.spec_hash);
-        nodes.map(|(_, nodes)| nodes.clone()).unwrap_or_default()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn spec(spec_hash: &'static str) -> admin::ModuleSpec {
-        let spec_hash = spec_hash.as_bytes().into();
-        admin::ModuleSpec { name: "ledger".into(), spec_hash, ..admin::ModuleSpec::default() }
-    }
-
-    #[test]
-    fn a_node_is_excused_for_one_change_to_one_entry_of_the_files() {
-        let (notes, nodes) = (Notes::default(), ["balsa-2".to_owned()]);
-        notes.excuse(&spec("v1"), &nodes);
-        assert_eq!(notes.excused(&spec("v1")), nodes);
-        assert!(notes.excused(&spec("v2")).is_empty());
-        notes.log_failure("ledger", "no node has the module's file".into());
-        notes.forget("ledger");
-        assert!(notes.excused(&spec("v1")).is_empty(), "the files may list it again");
-        assert!(notes.failures.lock().is_empty(), "the next failure is logged");
+    pub(super) fn problems(&self) -> Vec<String> {
+        let inner = self.inner.lock();
+        let is_running = |name: &String| inner.running.values().any(|it| it.status.name == *name);
+        let failures = inner.modules.iter().filter(|(name, _)| !is_running(name));
+        let failures = failures.filter_map(|(name, notes)| {
+            let why = notes.failure.as_ref()?;
+            Some(format!("module {name}: its change has failed, and is retried: {why}"))
+        });
+        let of_running = inner.running.values().filter_map(|change| change.problem.clone());
+        of_running.chain(failures).chain(inner.kept.iter().cloned()).collect()
     }
 }

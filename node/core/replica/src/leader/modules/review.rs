@@ -11,19 +11,19 @@ use balsa_engine::wasm::Module;
 use balsa_protocol::Stage;
 use balsa_protocol::command::{Tick, command::Kind};
 use balsa_review::{Candidate, Review, Urgency};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use super::change::{Change, Undecided};
+use super::Undecided;
+use super::change::Change;
 use crate::checks::{Purpose, Reviewed};
 use crate::write::HeldCommands;
 
 /// For the review of a rollback, which is urgent.
-pub(super) const ROLLBACK_TIME: Duration = Duration::from_secs(10);
+const ROLLBACK_TIME: Duration = Duration::from_secs(10);
 /// How often a review is repeated, so that a series of other swaps cannot keep a version out.
 const REPEATS_MAX: u32 = 3;
 /// How long the reviewed copy is kept while voters are waited for. It holds memory and disk.
 const KEEP_TIME: Duration = Duration::from_secs(60);
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Rounds over the late rows, in each of which clients write fewer than in the one before.
 const ROUNDS_MAX: u32 = 12;
@@ -57,8 +57,8 @@ impl Change {
         let generation = candidate.activate.expected_generation;
         memo.last.take_if(|_| memo.generation != generation);
         memo.generation = generation;
-        if let Some(time) = self.operator.as_ref().and_then(|operator| operator.review_time) {
-            memo.deadline = memo.deadline.or_else(|| Instant::now().checked_add(time));
+        if candidate.urgency == Urgency::Rollback {
+            memo.deadline.get_or_insert_with(|| Instant::now() + ROLLBACK_TIME);
         }
 
         let last = match memo.last.take() {
@@ -81,7 +81,6 @@ impl Change {
         if !candidate.needs_rehearsal(&self.modules.applied.view()) {
             return Ok(review.into());
         }
-        self.await_operators(candidate.name()).await?;
 
         let look = |stage| self.look(candidate, stage);
         look(None)?;
@@ -91,34 +90,13 @@ impl Change {
 
     /// Shows a new stage of the review, or ends a review that is no longer needed.
     fn look(&self, candidate: &Candidate, stage: Option<Stage>) -> Result<(), Undecided> {
-        self.expect_requested()?;
-        if self.is_overtaken(candidate) {
+        self.expect_wanted()?;
+        let registry = self.modules.applied.reader().registry();
+        let generation = registry.row(&self.name).map_or(0, |row| row.generation);
+        if generation != candidate.activate.expected_generation {
             return Err(Undecided::Outdated);
         }
         stage.iter().for_each(|stage| self.stage_of_kind(stage.kind, &stage.text));
-        Ok(())
-    }
-
-    /// Whether the version that the review compares with is being replaced.
-    fn is_overtaken(&self, candidate: &Candidate) -> bool {
-        let registry = self.modules.applied.reader().registry();
-        let generation = registry.row(candidate.name()).map_or(0, |row| row.generation);
-        generation != candidate.activate.expected_generation || self.gives_way(candidate.name())
-    }
-
-    /// A file gives way to a push, and both give way to a rollback.
-    fn gives_way(&self, name: &str) -> bool {
-        let notes = &self.modules.notes;
-        !self.is_rollback() && notes.is_rolled_back(name)
-            || self.operator.is_none() && notes.is_pushed(name)
-    }
-
-    async fn await_operators(&self, name: &str) -> Result<(), Undecided> {
-        while self.gives_way(name) {
-            self.stage("waiting for a push or a rollback");
-            self.expect_requested()?;
-            sleep(LOOK_INTERVAL).await;
-        }
         Ok(())
     }
 
@@ -130,32 +108,34 @@ impl Change {
         candidate: &Candidate,
         memo: &mut Memo,
     ) -> Result<(), Undecided> {
-        let mut compiled = std::pin::pin!(self.preflight(uploaded_at));
-        let Ok(ready) = timeout(KEEP_TIME, &mut compiled).await else {
-            let dropped = memo.last.take_if(|(reviewed, _)| reviewed.late_rows.is_some()).is_some();
-            compiled.await?;
-            return if dropped {
-                Err(Undecided::Outdated)
-            } else {
-                self.expect_fresh(candidate, memo)
-            };
+        let mut compiled = std::pin::pin!(self.preflight(candidate.module.hash(), uploaded_at));
+        let ready = match timeout(KEEP_TIME, &mut compiled).await {
+            Ok(ready) => ready?,
+            Err(_) => {
+                let dropped = memo.last.take_if(|(it, _)| it.late_rows.is_some()).is_some();
+                let ready = compiled.await?;
+                if dropped {
+                    return Err(Undecided::Outdated);
+                }
+                ready
+            }
         };
-        ready?;
-        self.expect_fresh(candidate, memo)
+        self.expect_fresh(candidate, &ready, memo)
     }
 
-    fn expect_fresh(&self, candidate: &Candidate, memo: &mut Memo) -> Result<(), Undecided> {
+    /// `ready` has the names of the voters that have compiled the candidate.
+    fn expect_fresh(
+        &self,
+        candidate: &Candidate,
+        ready: &[String],
+        memo: &mut Memo,
+    ) -> Result<(), Undecided> {
         let Some((reviewed, seen)) = &memo.last else { return Ok(()) };
-        let excused = self.excused();
-        let voters = self.modules.cluster.voters();
-        let has_returned = |name: &String| {
-            !excused.contains(name) && voters.iter().any(|(_, voter)| voter.name == *name)
-        };
         let registry = self.modules.applied.reader().registry();
 
         // If `migrate` would succeed by now, the version must not become active untried.
         let is_stale = reviewed.review.fails_in_activation && memo.repeats == 0
-            || reviewed.silent.iter().any(has_returned)
+            || reviewed.silent.iter().any(|name| ready.contains(name))
             || candidate.urgency == Urgency::Normal
                 && *seen != related_generations(&registry, candidate);
         let is_late = memo.deadline.is_some_and(|deadline| Instant::now() >= deadline);

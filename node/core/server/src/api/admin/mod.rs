@@ -338,12 +338,7 @@ impl<B: Backend + AdminBackend> Operator for OperatorService<B> {
         &self,
         request: Request<pb::ModulePushRequest>,
     ) -> Result<Response<Self::ModulePushStream>, Status> {
-        let hurried_ms = hurried_rehearsal_ms(request.metadata());
-        let (mut push, permit) = self.read_push(request).await?;
-        if push.rollback.is_none() {
-            push.rehearsal_ms = push.rehearsal_ms.or(hurried_ms);
-        }
-
+        let (push, permit) = self.read_push(request).await?;
         let events = self.backend.module_push(push, permit);
         Ok(Response::new(events.map(|event| event.map_err(of_error)).boxed()))
     }
@@ -528,10 +523,10 @@ impl<B: AdminBackend> OperatorService<B> {
         }
         let pushed_by = named(&request, &request.get_ref().pushed_by);
         let mut push = pb::ModulePushRequest { pushed_by, ..request.into_inner() };
-        if push.rollback.is_some() {
+        if push.rollback.is_some() || push.cancel {
             return match push.wasm.is_empty() {
                 true => Ok((push, permit)),
-                false => Err(refuse("a push has either `wasm` or `rollback`".into())),
+                false => Err(refuse("a push has either `wasm` or `rollback` or `cancel`".into())),
             };
         }
         let file = std::mem::take(&mut push.wasm).into();
@@ -540,14 +535,6 @@ impl<B: AdminBackend> OperatorService<B> {
         push.wasm = wasm.map_err(|error| refuse(format!("the pushed file {error}")))?;
         Ok((push, permit))
     }
-}
-
-/// Half of a push's deadline. A review would otherwise outlast the deadline at each attempt, and the
-/// program could deploy nothing.
-fn hurried_rehearsal_ms(metadata: &MetadataMap) -> Option<u64> {
-    let now = tokio::time::Instant::now();
-    let deadline = message::deadline(&metadata.clone().into_headers(), now).ok()??;
-    Some(((deadline - now) / 2).as_millis() as u64)
 }
 
 fn refuse(why: String) -> Status {

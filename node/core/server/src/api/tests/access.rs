@@ -297,21 +297,6 @@ async fn a_trial_shows_the_value_of_a_setting_only_to_those_who_see_it_in_the_hi
 }
 
 #[tokio::test]
-async fn a_review_gets_half_of_the_deadline_unless_the_push_names_a_time() {
-    let (addr, fake) = peers_port(Policy::default(), Access::default()).await;
-    fake.open();
-    for (timeout, rehearsal_ms, expected) in
-        [("18S", None, Some(9_000)), ("20M", None, Some(600_000)), ("18S", Some(7), Some(7))]
-    {
-        let wasm = balsa_engine::testing::tape("Tape", "").into();
-        let push = ModulePushRequest { wasm, rehearsal_ms, ..Default::default() }.encode_to_vec();
-        let path = "/balsa.admin.v1.Operator/ModulePush";
-        plaintext(addr).await.call(path, &[("grpc-timeout", timeout)], &push).await;
-        assert_eq!(fake.pushes().last().unwrap().rehearsal_ms, expected, "{timeout}");
-    }
-}
-
-#[tokio::test]
 async fn each_method_for_operators_needs_one_right() {
     let rights = [
         ("backup", &["Audit", "Backup", "FollowLog", "Logs", "Rows"][..]),
