@@ -8,12 +8,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use balsa_archive::{BackupHeader, Writer};
 use balsa_engine::command::Outcome;
 use balsa_engine::state_machine::StateMachine;
-use balsa_engine::testing::harness::{apply, command_of_version, membership, open, outcome};
+use balsa_engine::testing::harness::{
+    alarm, apply, call, command_of_version, membership, open, outcome,
+};
 use balsa_engine::testing::sim_disk::SimDisk;
 use balsa_engine::testing::{install, on_a_wasm_thread};
 use balsa_protocol::admin::EditRowsRequest;
 use balsa_protocol::command::{self as pb, command::Kind};
 use balsa_protocol::ids::{ClusterId, ModuleHash};
+use prost::Message;
 
 use super::club;
 use crate::backups::restores::restore;
@@ -74,6 +77,10 @@ fn a_position_without_migrations_lacks_those_that_the_active_version_has_run_sin
     on_a_wasm_thread(|| {
         let mut machine = open(&SimDisk::default());
         let generation = enter(&mut machine, install("club", &euros, 0));
+        let members = vec![club::Member { mail: "ann".into(), ..club::Member::default() }];
+        let put = club::Members { members, ..club::Members::default() }.encode_to_vec();
+        enter(&mut machine, [call(&club::path("Put"), put.into(), "")]);
+
         let batch = pb::EditRows {
             module: "club".into(),
             module_hash: ModuleHash::of(&euros).0.to_vec().into(),
@@ -94,7 +101,7 @@ fn a_position_without_migrations_lacks_those_that_the_active_version_has_run_sin
         let before = describe(&machine);
         assert_eq!((before.position, before.position_migrations), (1, None));
 
-        enter(&mut machine, install("club", &in_cents, generation));
+        enter(&mut machine, install("club", &in_cents, generation).chain([alarm("club")]));
         let after = describe(&machine);
         let has_cents = |all: Option<pb::Migrations>| all.unwrap().names.contains(&"cents".into());
         assert!(has_cents(after.schema.unwrap().migrations));
