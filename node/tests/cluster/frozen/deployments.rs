@@ -16,24 +16,22 @@ const MODULES: [&str; 2] = ["kvstore-wasm", "shop"];
 async fn assert_pushes_stay_until_files_change(mut frozen: Frozen) {
     let dir = frozen.cluster.dir().to_owned();
     let read = |name, extension| fs::read(dir.join(format!("{name}.{extension}"))).unwrap();
-    let mut codes = MODULES.map(|name| read(name, "wasm"));
-    let give = |frozen: &Frozen, codes: &[Vec<u8>; 2]| {
-        let files = [0, 1].map(|at| file(MODULES[at], &codes[at]));
-        let modules = Some(&files[..]);
-        frozen.cluster.give_all(Setup { replicas: 1, modules, clocks: true, ..Setup::default() });
-    };
-    give(&frozen, &codes);
+    let codes = MODULES.map(|name| read(name, "wasm"));
+    let files = [0, 1].map(|at| file(MODULES[at], &codes[at]));
+    let modules = Some(&files[..]);
+    frozen.cluster.configure(Setup { replicas: 1, modules, clocks: true, ..Setup::default() });
     frozen.start().await;
 
-    for (at, name) in MODULES.into_iter().enumerate() {
+    for name in MODULES {
         let pushed = read(name, "pushed");
         let push = decided(&frozen.cluster, name, &pushed, 0).await;
         activated(&push);
 
         // An empty custom section gives the module another hash.
-        codes[at] = [&pushed[..], b"\0\x05\x04next"].concat();
-        give(&frozen, &codes);
-        let next = decided(&frozen.cluster, name, &codes[at], push.index).await;
+        let code = [&pushed[..], b"\0\x05\x04next"].concat();
+        fs::write(dir.join("draft"), &code).unwrap();
+        fs::rename(dir.join("draft"), dir.join(format!("{name}.wasm"))).unwrap();
+        let next = decided(&frozen.cluster, name, &code, push.index).await;
         activated(&next);
 
         let history = history_of(&frozen.cluster, name).await;

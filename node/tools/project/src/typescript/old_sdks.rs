@@ -20,8 +20,8 @@ pub(super) fn check_build(package: &Package, sdk: &Path) -> Result<(), Error> {
         return Ok(());
     }
     Err(package.wrong(format!(
-        "this balsa needs balsa-sdk 0.{OLDEST}.0 or newer; run `balsa module upgrade` or update the \
-         SDK with npm, then run `npm install`"
+        "this balsa needs balsa-sdk 0.{OLDEST}.0 or newer; run `balsa module upgrade` or update \
+         the SDK with npm, then run `npm install`"
     )))
 }
 
