@@ -21,10 +21,6 @@ pub const APPLY_VERSION: u32 = 15;
 /// which a cluster upgrades node by node. Entries of older versions are only replayed.
 pub const OLDEST_APPLY_VERSION: u32 = 14;
 
-/// The first apply version that remembers opaque keys beyond the window, and knows which keys a
-/// restore has lost.
-pub const LATE_RETRIES_APPLY_VERSION: u32 = 14;
-
 /// Why a guest was stopped. Deterministic: replicated as this number; the text that goes with it is
 /// one node's.
 ///
