@@ -198,11 +198,6 @@ fn stalled(stage: &str, last: String) -> Error {
     Error::Undecided { stage: stage.into(), last }
 }
 
-/// For [`ModulePushRequest::rehearsal_ms`].
-pub(crate) fn review_ms(timeout: Option<Duration>) -> Option<u64> {
-    Some(timeout.map_or(UNLIMITED, |timeout| timeout / 2).as_millis() as u64)
-}
-
 /// `user@host`, as far as known: for the history, not for trust.
 pub(crate) fn pushed_by() -> String {
     let user = ["USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok());

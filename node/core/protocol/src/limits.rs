@@ -95,6 +95,8 @@ pub const DROP_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const PUSHES_MAX: usize = 4;
 /// The operator's name in the history of a pushed module.
 pub const PUSHED_BY_BYTES_MAX: usize = 256;
+/// The accepted objections and the excluded nodes of one push, which the log keeps.
+pub const OPTIONS_BYTES_MAX: usize = 64 * 1024;
 /// The reason in the history why a module was refused.
 pub const REASON_BYTES_MAX: usize = 4 * 1024;
 

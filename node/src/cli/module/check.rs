@@ -173,7 +173,7 @@ async fn review_on_a_node(
     let timeout = session.global.timeout;
     let request = ModulePushRequest {
         wasm,
-        rehearsal_ms: push::review_ms(timeout),
+        rehearsal_ms: Some(push::UNLIMITED.as_millis() as u64),
         skip_trial: args.skip_trial,
         ..args.overrides.request()
     };

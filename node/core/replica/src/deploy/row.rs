@@ -183,6 +183,11 @@ impl Deployment {
 
     /// Adds a request, which cancels all earlier undecided ones.
     pub(super) fn ask(&mut self, request: Request) {
+        // Only a pending request needs these, and each log entry about the module has the whole row.
+        if let Some(earlier) = self.requests.last_mut() {
+            earlier.options = Options::default();
+            earlier.without.clear();
+        }
         self.requests.push(request);
         if self.requests.len() <= REQUESTS_MAX {
             return;

@@ -20,7 +20,9 @@ use balsa_protocol::admin as pb;
 use balsa_protocol::admin::admin_server::{Admin, AdminServer};
 use balsa_protocol::admin::operator_server::{Operator, OperatorServer};
 use balsa_protocol::command::activation::Outcome;
-use balsa_protocol::limits::{MODULE_BYTES_MAX, PUSHED_BY_BYTES_MAX, SERVICE_REQUEST_BYTES_MAX};
+use balsa_protocol::limits::{
+    MODULE_BYTES_MAX, OPTIONS_BYTES_MAX, PUSHED_BY_BYTES_MAX, SERVICE_REQUEST_BYTES_MAX,
+};
 use balsa_protocol::peer::operate_request::Call;
 use balsa_protocol::peer::peer_server::PeerServer;
 use balsa_replica::Replica;
@@ -377,6 +379,7 @@ impl<B: Backend + AdminBackend> Operator for OperatorService<B> {
         &self,
         request: Request<pb::ModuleRetryRequest>,
     ) -> Result<Response<pb::ModuleRetryResponse>, Status> {
+        expect_short(request.get_ref().without.iter())?;
         let call = Call::RetryModules(request.into_inner());
         let retried = self.backend.operate(call).await.map_err(of_error)?.names;
         Ok(Response::new(pb::ModuleRetryResponse { retried }))
@@ -521,6 +524,7 @@ impl<B: AdminBackend> OperatorService<B> {
         if request.get_ref().pushed_by.len() > PUSHED_BY_BYTES_MAX {
             return Err(refuse(format!("`pushed_by` has more than {PUSHED_BY_BYTES_MAX} bytes")));
         }
+        expect_short(request.get_ref().allow.iter().chain(&request.get_ref().without))?;
         let pushed_by = named(&request, &request.get_ref().pushed_by);
         let mut push = pb::ModulePushRequest { pushed_by, ..request.into_inner() };
         if push.rollback.is_some() || push.cancel {
@@ -535,6 +539,14 @@ impl<B: AdminBackend> OperatorService<B> {
         push.wasm = wasm.map_err(|error| refuse(format!("the pushed file {error}")))?;
         Ok((push, permit))
     }
+}
+
+/// The log keeps the ids and the names of nodes in a request.
+fn expect_short<'a>(words: impl Iterator<Item = &'a String>) -> Result<(), Status> {
+    if words.map(|word| word.len() + 1).sum::<usize>() > OPTIONS_BYTES_MAX {
+        return Err(refuse(format!("`allow` and `without` have over {OPTIONS_BYTES_MAX} bytes")));
+    }
+    Ok(())
 }
 
 fn refuse(why: String) -> Status {

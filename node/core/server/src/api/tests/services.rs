@@ -165,6 +165,10 @@ async fn an_invalid_push_is_refused() {
     let broken = &TINY[..TINY.len() - 1];
     for (request, why) in [
         (push_of(&"x".repeat(257), TINY), "`pushed_by` has more than 256 bytes"),
+        (
+            ModulePushRequest { allow: vec!["x".repeat(1024); 64], ..push_of("", TINY) },
+            "`allow` and `without` have over 65536 bytes",
+        ),
         (push_of("", b""), "the pushed file "),
         (push_of("", broken), "the pushed file "),
         (push_of("", &vec![0; MODULE_BYTES_MAX + 1]), "the pushed file has more than 33554432"),
