@@ -47,7 +47,8 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     tokio::task::spawn_blocking(work).await.expect("it does not panic")
 }
 
-/// Ends at the first Ctrl-C or SIGTERM after this call. From then on, those no longer end the process.
+/// Ends at the first Ctrl-C or SIGTERM after this call. From then on, those no longer end the
+/// process.
 pub(crate) fn interrupted() -> impl Future<Output = ()> {
     let [mut interrupt, mut terminate] = [SignalKind::interrupt(), SignalKind::terminate()]
         .map(|kind| signal(kind).expect("these signals can be caught"));

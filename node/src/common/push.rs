@@ -157,8 +157,8 @@ pub(crate) async fn push(
         .await
 }
 
-/// Waits for the result of a push or a check. Without a `timeout`, which the client enforces, that is
-/// for as long as the review reports progress.
+/// Waits for the result of a push or a check. Without a `timeout`, which the client enforces, that
+/// is for as long as the review reports progress.
 pub(crate) async fn follow<T>(
     timeout: Option<Duration>,
     on_stage: &(dyn Fn(&Stage) + Sync),

@@ -66,8 +66,8 @@ pub enum Stage<'a> {
 
 /// Gets each stage, and whether the review needs room on the disk. It is called very often, and may
 /// wait to slow the review down. An error ends the present step, which is then unchecked, and an
-/// objection if a rollback cannot undo the step. The error is replicated, so it must not have users'
-/// data.
+/// objection if a rollback cannot undo the step. The error is replicated, so it must not have
+/// users' data.
 pub type Watcher = Arc<dyn Fn(Stage<'_>, bool) -> Result<(), String> + Send + Sync>;
 
 /// What a review may use.

@@ -143,9 +143,9 @@ impl Review {
         }
     }
 
-    /// Like [`Review::leave_unchecked`], for a migration or a conversion. If such a step fails after
-    /// the activation, the module is down and cannot be rolled back. So this is an objection, except
-    /// in a rollback.
+    /// Like [`Review::leave_unchecked`], for a migration or a conversion. If such a step fails
+    /// after the activation, the module is down and cannot be rolled back. So this is an objection,
+    /// except in a rollback.
     pub(crate) fn leave_untried(&mut self, what: String) {
         if self.urgency != Urgency::Rollback {
             self.untried.push(shortened(what.clone(), UNTRIED_BYTES_MAX));

@@ -14,8 +14,8 @@
 //! leaves nothing behind and the old module still serves. Replicated limits bound what it may use.
 //!
 //! The leader has checked the module and the voters have compiled it before
-//! (`leader/modules/change.rs`), so its code is in memory. A node that was away compiles it now, and
-//! applies nothing until then.
+//! (`leader/modules/change.rs`), so its code is in memory. A node that was away compiles it now,
+//! and applies nothing until then.
 //!
 //! Every decision is a row of the history. Its texts come from the log or from the guest, never
 //! from this binary, since other replicas may run another release.

@@ -19,7 +19,8 @@ const BUSY: &str = "too many checks wait for their turn";
 
 impl Checks {
     /// Returns the expected outcome of a push. Without `shows_data`, the result has no row and no
-    /// text of the module. Like a push, the check takes as long as it needs, unless `stages` closes.
+    /// text of the module. Like a push, the check takes as long as it needs, unless `stages`
+    /// closes.
     pub(crate) async fn check_module(
         &self,
         mut push: ModulePushRequest,

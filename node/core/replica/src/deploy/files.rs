@@ -14,7 +14,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) files: Option<Listed<'a>>,
     /// The module's row of the registry, whether the module serves or not.
     pub(crate) module: Option<&'a ActiveModule>,
-    /// The log index at which the last restore or recovery has continued the log; 0: there was none.
+    /// The log index at which the last restore or recovery has continued the log; 0: there was
+    /// none.
     pub(crate) restore: u64,
     /// Whether a module that is not active yet may take over one of this module's services.
     pub(crate) has_successor: bool,

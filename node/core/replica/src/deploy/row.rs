@@ -183,7 +183,8 @@ impl Deployment {
 
     /// Adds a request, which cancels all earlier undecided ones.
     pub(super) fn ask(&mut self, request: Request) {
-        // Only a pending request needs these, and each log entry about the module has the whole row.
+        // Only a pending request needs these, and each log entry about the module has the whole
+        // row.
         if let Some(earlier) = self.requests.last_mut() {
             earlier.options = Options::default();
             earlier.without.clear();
@@ -256,7 +257,8 @@ impl Deployment {
         self.entry.as_ref().is_some_and(|entry| entry.hash.is_empty())
     }
 
-    /// Whether the module stops if the files do not list it. A module that was only pushed does not.
+    /// Whether the module stops if the files do not list it. A module that was only pushed does
+    /// not.
     pub(crate) fn stops_without_entry(&self) -> bool {
         self.entry.is_some() && !self.is_built_in() || self.is_removed()
     }

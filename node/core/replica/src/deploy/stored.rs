@@ -1,7 +1,7 @@
 //! Reads the row of a module from the state.
 //!
-//! Releases up to 0.6.0 stored only the last decision about a module's file. Such a row is converted
-//! whenever it is read, until the leader stores a [`Deployment`] in its place.
+//! Releases up to 0.6.0 stored only the last decision about a module's file. Such a row is
+//! converted whenever it is read, until the leader stores a [`Deployment`] in its place.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +20,9 @@ use crate::desired::spec_hash;
 pub(crate) const REQUESTS_APPLY_VERSION: u32 = 15;
 
 const HASH_BYTES: usize = 32;
-/// In the old form, pairs of hashes follow the hash of the entry. The first of a pair is the SHA-256
-/// of a file at a URL, or a tag that consists of one of these bytes. The second is a hash of code.
+/// In the old form, pairs of hashes follow the hash of the entry. The first of a pair is the
+/// SHA-256 of a file at a URL, or a tag that consists of one of these bytes. The second is a hash
+/// of code.
 const TAG_OF_FILE: u8 = 0;
 const TAG_OF_OVERRULED: u8 = 2;
 
@@ -100,7 +101,8 @@ pub(super) fn convert(
 
     let mut entry = guess_entry(name, entry_hash, code, &active);
     if !is_replaced && refusal.is_some_and(is_by_comparison) {
-        // This release may accept what an older leader could not load, so the entry counts as edited.
+        // This release may accept what an older leader could not load, so the entry counts as
+        // edited.
         entry.spec_hash.clear();
     }
     row.entry = Some(entry);

@@ -1,7 +1,8 @@
 //! Which voters a deployment waits for.
 //!
 //! A voter that answers, but has not compiled the new version, would stall when it applies the
-//! activation. A voter that does not answer serves nobody, and compiles the version when it returns.
+//! activation. A voter that does not answer serves nobody, and compiles the version when it
+//! returns.
 
 /// How far a voter is with a new version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

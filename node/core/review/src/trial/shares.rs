@@ -1,8 +1,8 @@
 //! What the remembered calls of each method may use, so that no method keeps another one untried.
 //!
 //! Commands run one after another on one branch, which keeps their writes in memory for the
-//! invariant. Each method gets an equal share of that memory. Its further commands run alone, each on
-//! a copy that is dropped at once. That still finds their traps. Queries need no memory.
+//! invariant. Each method gets an equal share of that memory. Its further commands run alone, each
+//! on a copy that is dropped at once. That still finds their traps. Queries need no memory.
 
 use std::collections::BTreeMap;
 

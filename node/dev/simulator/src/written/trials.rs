@@ -171,7 +171,8 @@ async fn a_rollback_waits_for_no_trial() -> Rc<World> {
     let (rolled_back, time) = push(follower, request).await;
     assert!(time < SECOND && rolled_back.trial.is_none(), "after {time:?}: {rolled_back:?}");
 
-    // The rollback has cancelled the file. After a retry, the trial that was cut short does not count.
+    // The rollback has cancelled the file. After a retry, the trial that was cut short does not
+    // count.
     world.reports(leader, "stays active after a rollback").await;
     assert_eq!(decisions(leader, 4).await, []);
     let retry = ModuleRetryRequest { name: "books".into(), without: Vec::new() };

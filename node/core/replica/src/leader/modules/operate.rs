@@ -41,7 +41,8 @@ fn as_transient(why: Undecided) -> ServiceError {
 }
 
 impl Modules {
-    /// Logs a push or a rollback, and waits for the decision. The change goes on if `stages` closes.
+    /// Logs a push or a rollback, and waits for the decision. The change goes on if `stages`
+    /// closes.
     pub(crate) async fn push_module(
         self: &Arc<Self>,
         mut push: admin::ModulePushRequest,

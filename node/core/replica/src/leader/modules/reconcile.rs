@@ -68,7 +68,8 @@ impl Modules {
 
         for name in &names {
             match self.advance(&writer, name, agreed.as_ref(), &kept).await {
-                // A full disk can refuse settings. That must not hold up a hotfix, or other modules.
+                // A full disk can refuse settings. That must not hold up a hotfix, or other
+                // modules.
                 Err(Undecided::Refused(refusal, _)) => {
                     self.notes.fail(name, refusal.to_string());
                     self.start_change(name)?;
@@ -86,7 +87,8 @@ impl Modules {
         self.reconcile_policy().await?;
         let Some(agreed) = agreed.filter(|_| !self.rules.must_close()) else { return Ok(None) };
 
-        // A removed module comes last. A new leader must not find its removal without its successor.
+        // A removed module comes last. A new leader must not find its removal without its
+        // successor.
         let mut others = stored::names(&self.applied.view())?;
         let listed: Vec<_> = agreed.state.modules.iter().map(|spec| spec.name.clone()).collect();
         others.retain(|name| !listed.contains(name));

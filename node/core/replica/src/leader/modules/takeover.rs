@@ -121,8 +121,8 @@ impl Change {
     /// Stops the modules whose services the candidate takes over. If there are any, commands wait
     /// until `held` is dropped.
     ///
-    /// No newer request is logged while the result is kept. A request that cancelled the change from
-    /// here on would leave clients without any module.
+    /// No newer request is logged while the result is kept. A request that cancelled the change
+    /// from here on would leave clients without any module.
     pub(super) async fn stop_predecessors(
         &self,
         candidate: &Arc<Candidate>,
