@@ -1,7 +1,8 @@
 // Checking and pushing a module.
 //
 // The check only compares the version with the active one, and ends at once. The push has the one
-// full review. It has no deadline, since a review can take minutes, and ends with its stream.
+// full review. It has no deadline, since a review can take minutes. The push goes on if its
+// stream ends, so Cancel is a request of its own.
 
 import { OPERATOR, may, operate, session, stream } from "./console-connect.js";
 import {
@@ -20,9 +21,11 @@ import { remarks, trialVerdict } from "./console-trial.js";
 const PUSH_BYTES_MAX = 16 * 2 ** 20;
 
 /**
- * One check or push. `objections` has the ids of those that an operator can accept.
- * @typedef {{ isPush: boolean, skipsTrial?: boolean, stop: AbortController, stage?: string,
- *   unchecked: string[], objections: string[], result?: Activation, error?: string }} Attempt
+ * One check or push. `id` is its encoded field `request_id`. `objections` has the ids of those that
+ * an operator can accept.
+ * @typedef {{ isPush: boolean, skipsTrial?: boolean, id: Bytes, stop: AbortController,
+ *   stage?: string, unchecked: string[], objections: string[], result?: Activation,
+ *   error?: string }} Attempt
  */
 
 /** @type {{ name: string, wasm?: Bytes, allowed: string[], attempt?: Attempt } | undefined} */
@@ -66,11 +69,11 @@ export function pushing() {
 /** @type {(file: string, attempt: Attempt) => unknown} */
 function progress(file, { isPush, skipsTrial, stage, unchecked, objections, result, error }) {
   if (error) return h("pre", { class: "bad" }, error);
-  const cancel = button("Cancel", "forget");
+  const cancel = button("Cancel", "cancelPush");
   if (!result) {
     return [
       h("p", {}, `${file}: ${stage}`),
-      isPush && quiet("Closing this tab cancels the push."),
+      isPush && quiet("The push goes on if you close this tab."),
       isPush && !skipsTrial && button("Skip the trial", "hotfix"),
       cancel,
     ];
@@ -106,17 +109,19 @@ async function send(how) {
   const file = chosen;
   if (!file?.wasm) return;
   const by = `${session?.operator || "an operator"}, in the console`;
+  const requestId = joined([9 << 3 | 1], crypto.getRandomValues(new Uint8Array(8)));
   const request = joined(
     bytesField(3, encode(by).slice(0, 256)),
     bytesField(4, file.wasm),
     ...file.allowed.map((id) => bytesField(6, encode(id))),
     how.skipsTrial ? [8 << 3, 1] : [],
+    requestId,
   );
 
   file.attempt?.stop.abort();
   const stop = new AbortController();
   /** @type {Attempt} */
-  const attempt = { ...how, stop, stage: "sending", unchecked: [], objections: [] };
+  const attempt = { ...how, id: requestId, stop, stage: "sending", unchecked: [], objections: [] };
   file.attempt = attempt;
   draw();
 
@@ -181,6 +186,22 @@ export function forget() {
   chosen = undefined;
 }
 
+/** Forgets the chosen module, and cancels its push if that is undecided. */
+async function cancelPush() {
+  const attempt = chosen?.attempt;
+  forget();
+  if (!attempt?.isPush || attempt.result) return;
+
+  const request = joined(attempt.id, [10 << 3, 1]);
+  await operate(async ({ token }) => {
+    for await (const event of stream(`${OPERATOR}ModulePush`, "proto", request, { token })) {
+      take(fields(event), attempt);
+    }
+  });
+  const { result } = /** @type {Attempt} */ (attempt);
+  if (result?.activated) throw new Error(`${result.name} ${result.version} is already active.`);
+}
+
 /** @param {File} [file] */
 export async function choose(file) {
   if (!file) return;
@@ -221,6 +242,7 @@ onClick({
     await send({ isPush: true, skipsTrial: true });
   },
   accept: () => proceed(),
+  cancelPush,
   forget,
 });
 
