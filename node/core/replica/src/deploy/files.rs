@@ -54,7 +54,9 @@ impl Deployment {
         let since = row.requests.split_off(before);
         row.follow(files, facts);
         row.keep_restored_version(facts.module);
-        since.into_iter().for_each(|request| row.ask(request));
+        let is_listed = row.entry.is_some();
+        let since = since.into_iter().filter(|request| is_listed || !request.kind().is_of_file());
+        since.for_each(|request| row.ask(request));
         row.restore = facts.restore;
         row
     }
