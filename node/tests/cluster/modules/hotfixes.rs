@@ -76,6 +76,18 @@ async fn a_rejected_file_does_not_replace_a_hotfix_that_it_fits() {
     cluster.assert_same_state().await;
 }
 
+#[tokio::test]
+async fn wait_reports_a_rejected_file_as_active_once_an_operator_has_pushed_it() {
+    let first = Abacus { undo: true, ..Abacus::default() }.wasm();
+    let cluster = &Cluster::start(Setup { replicas: 1, ..files(&[file(&first)]) }).await;
+    let breaking = Abacus { undo: false, ..Abacus::version("0.2.0") }.wasm();
+    refused(&deliver(cluster, "abacus", &breaking).await);
+
+    std::fs::write(cluster.dir().join("breaking.wasm"), breaking).unwrap();
+    cluster.balsa(&["module", "push", "breaking.wasm", "--allow-breaking"]).await.ends(0);
+    cluster.balsa(&["module", "wait", "breaking.wasm"]).await.ends(0);
+}
+
 /// A version whose review never ends.
 fn endless() -> Vec<u8> {
     Tape { version: "0.9.0", backfill: u32::MAX, ..Tape::default() }.wasm()

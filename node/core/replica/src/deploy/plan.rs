@@ -209,7 +209,15 @@ impl Deployment {
         assert_eq!(request.verdict, None, "a request is decided once");
         request.verdict = Some(Verdict { is_accepted, index: 0 });
         if !request.kind().is_of_file() {
-            return assert_eq!(request.code, code, "other code was reviewed");
+            assert_eq!(request.code, code, "other code was reviewed");
+            // An operator may push the file's own code to speed up its review. The settings that
+            // came with that code must then follow it.
+            let is_cancelled =
+                |(file, _): (&Request, _)| file.verdict.is_none() && file.code == code;
+            if let Some((file, _)) = self.file().filter(|it| is_accepted && is_cancelled(*it)) {
+                self.ask_for_file(Kind::File, &file.wanted_by.clone());
+            }
+            return;
         }
 
         request.code = code.clone();

@@ -40,9 +40,14 @@ impl Report {
             let row = stored::load(&view, &spec.name).ok()?;
             let hash = row.code_of(spec).unwrap_or_else(|| spec.sha256.clone());
             let module = view.registry().row(&spec.name);
+            // An operator may have pushed the code of a rejected file.
+            let has_all = |it: &ActiveModule| {
+                it.hash == hash && it.config == spec.config && it.limits == spec.limits
+            };
             let why = match row.refusals().max() {
                 _ if !row.has_entry(spec) => awaits_upgrade(&view, &row, spec)?,
                 _ if row.file_state() == Some(FileState::Pending) => return None,
+                _ if module.is_some_and(has_all) => return None,
                 Some(index) => Why::RefusedIndex(index),
                 None if module.is_some_and(|it| it.hash == hash) => return None,
                 None => Why::ReplacedBy(replaced_by(&row)?.into()),

@@ -46,6 +46,7 @@ struct Model {
     /// The file was rejected, and no other version has become active since.
     is_file_rejected: bool,
     is_file_accepted: bool,
+    is_file_decided: bool,
 }
 
 struct Run {
@@ -91,6 +92,7 @@ impl Model {
         self.wanted = Some(Wanted::File);
         self.is_file_rejected = false;
         self.is_file_accepted = false;
+        self.is_file_decided = false;
     }
 
     fn version(&self, wanted: Wanted) -> Version {
@@ -106,12 +108,16 @@ impl Model {
         let wanted = self.wanted.take().unwrap();
         let version = self.version(wanted);
         let is_accepted = version.code.chars().all(char::is_uppercase);
+        self.is_file_decided |= wanted == Wanted::File;
         self.is_file_accepted |= is_accepted && wanted == Wanted::File;
         self.is_file_rejected = !is_accepted && (self.is_file_rejected || wanted == Wanted::File);
         if is_accepted {
             let old = std::mem::replace(&mut self.active, version);
             self.previous =
                 if old.code == self.active.code { self.previous.take() } else { Some(old) };
+        }
+        if is_accepted && !self.is_file_decided && self.active.code == self.file.code {
+            self.wants_file();
         }
         is_accepted
     }
@@ -133,6 +139,7 @@ impl Run {
             wanted: None,
             is_file_rejected: false,
             is_file_accepted: true,
+            is_file_decided: true,
         };
         Self {
             random: StdRng::seed_from_u64(seed),
