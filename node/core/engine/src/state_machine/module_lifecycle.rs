@@ -165,6 +165,11 @@ impl StateMachine {
             self.txn.roll_back();
             return self.refuse(change, version, Refusal::QuotaExceeded, exceeded);
         }
+        if change.activate.must_fail {
+            self.txn.roll_back();
+            return Ok(Reply::refused(Refusal::GenerationMismatch, None));
+        }
+
         let old = change.row.clone().unwrap_or_default();
         let row = pb::ActiveModule {
             name: name.to_owned(),

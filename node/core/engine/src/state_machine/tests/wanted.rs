@@ -73,6 +73,19 @@ fn a_newer_request_keeps_every_entry_about_an_older_one_out() {
 }
 
 #[test]
+fn an_activation_that_has_failed_in_its_review_never_succeeds() {
+    on_a_wasm_thread(|| {
+        let mut log = Log(open(&SimDisk::default()));
+        log.want(0, "pending");
+        let activate = pb::Activate { must_fail: true, ..log.upload() };
+
+        assert_eq!(log.enter(Kind::Activate(activate)), OUTDATED);
+        assert!(!log.serves());
+        assert_eq!(log.row().deployment, "pending");
+    });
+}
+
+#[test]
 fn a_skipped_activation_refuses_its_request() {
     on_a_wasm_thread(|| {
         let mut log = Log(open(&SimDisk::default()));

@@ -27,7 +27,7 @@ use balsa_review::{Candidate, Review, Urgency};
 use bytes::Bytes;
 
 use super::review::Memo;
-use super::rows::{Logged, Read, Ruling, Writer};
+use super::rows::{Logged, Read, Ruling, Writer, logs_requests};
 use super::{Modules, Undecided};
 use crate::checks::{blocking, foresee_repetition};
 use crate::deploy::plan::{self, Code, Job, Origin, Subject};
@@ -50,12 +50,6 @@ pub(super) struct Change {
     pub(super) number: u64,
     pub(super) name: String,
     pub(super) job: Job,
-}
-
-/// If only the activation itself would fail, the leader logs it anyway. The history and the log of
-/// the module then have the module's own error.
-fn is_rejected(review: &Review) -> bool {
-    review.rejection().is_some() && !review.fails_in_activation
 }
 
 impl Drop for Change {
@@ -292,7 +286,10 @@ impl Change {
         let checked = compared.checked.clone();
         let depends_on_rows = compared.depends_on_rows;
         let review = self.review(compared, &candidate, memo).await?;
-        if is_rejected(review) {
+        if review.fails_in_activation && logs_requests(&self.modules.applied.view()) {
+            return self.show_failure(code, &candidate, review).await;
+        }
+        if review.rejection().is_some() {
             return self.reject(&candidate, review).await;
         }
 
@@ -306,7 +303,7 @@ impl Change {
         }
 
         let (review, mut held) = self.finish_review(&candidate, memo).await?;
-        if is_rejected(&review) {
+        if review.rejection().is_some() {
             drop(held);
             return self.reject(&candidate, &review).await;
         }
@@ -422,6 +419,34 @@ impl Change {
             self.stage("this code was already active");
         }
         Ok(logged)
+    }
+
+    /// Logs an activation that has failed in the review, so that the history and the log of the
+    /// module have the module's own error. The rows may have changed since, but the rest of the
+    /// review has not run, so the version is rejected either way.
+    async fn show_failure(
+        &self,
+        code: &Held,
+        candidate: &Candidate,
+        review: &Review,
+    ) -> Result<Logged, Undecided> {
+        let uploaded_at = self.upload(code).await?;
+        self.preflight(code.hash, uploaded_at).await?;
+
+        let writer = self.modules.writer().await;
+        let read = self.expect_wanted()?;
+        let activate = pb::Activate { must_fail: true, ..candidate.activate.clone() };
+        let subject = Subject::Request { code: code.hash_bytes() };
+        self.stage_of_kind(StageKind::Activating, "activating");
+        let logged = writer.decide(&read, &subject, activate.into()).await;
+        drop(writer);
+
+        match logged {
+            Err(Undecided::Refused(Refusal::GenerationMismatch, _)) => {
+                self.reject(candidate, review).await
+            }
+            logged => logged,
+        }
     }
 
     /// Records why the review rejects the version.

@@ -133,9 +133,7 @@ impl Change {
         let Some((reviewed, seen)) = &memo.last else { return Ok(()) };
         let registry = self.modules.applied.reader().registry();
 
-        // If `migrate` would succeed by now, the version must not become active untried.
-        let is_stale = reviewed.review.fails_in_activation && memo.repeats == 0
-            || reviewed.silent.iter().any(|name| ready.contains(name))
+        let is_stale = reviewed.silent.iter().any(|name| ready.contains(name))
             || candidate.urgency == Urgency::Normal
                 && *seen != related_generations(&registry, candidate);
         let is_late = memo.deadline.is_some_and(|deadline| Instant::now() >= deadline);
