@@ -3,10 +3,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use balsa_engine::testing::Tape;
+
 use crate::backups::restores::restore;
 use crate::fixtures::abacus::{self, Abacus};
 use crate::fixtures::browser::Browser;
-use crate::fixtures::operator::push;
+use crate::fixtures::operator::{decided, push, refused};
 use crate::harness::{Cluster, Setup, balsa, turn, until};
 
 /// Downloads a backup to `dir`, and returns its path.
@@ -102,6 +104,32 @@ async fn accepting_a_breaking_change_in_the_console_accepts_no_trap() {
     browser.clicks("Activate it").await;
     browser.shows("in place of 0.1.0; review failed, and an operator accepted that").await;
     browser.shows("accepted: trial:").await;
+}
+
+#[tokio::test]
+async fn the_button_cancel_ends_the_review_of_a_push() {
+    let cluster = Cluster::start(Setup { replicas: 1, ..Setup::default() }).await;
+    let Some(browser) = Browser::start(cluster.dir()).await else { return };
+    let node = &cluster.nodes[0];
+    push(node, &Tape::default().wasm()).await;
+    let endless = Tape { version: "0.9.0", backfill: u32::MAX, ..Tape::default() }.wasm();
+    let file = cluster.dir().join("tape.wasm");
+    fs::write(&file, &endless).unwrap();
+
+    let socket = node.socket().display().to_string();
+    let link = balsa(cluster.dir(), &["--socket", &socket, "console"]).await.ends(0);
+    browser.open(link.trim()).await;
+    browser.shows("End session").await;
+    browser.clicks("Modules").await;
+    browser.shows("drop a .wasm file here").await;
+    browser.chooses(&file).await;
+    browser.shows("tape 0.9.0 takes the place of").await;
+    browser.clicks("Activate it on all nodes").await;
+    browser.shows("tape.wasm: rehearsing").await;
+
+    browser.run("document.querySelector('[data-do=cancelPush]').click()", &[]).await;
+    let row = decided(&cluster, "tape", &endless, 0).await;
+    assert!(refused(&row).reason.contains("cancelled"), "{row:?}");
 }
 
 #[tokio::test]

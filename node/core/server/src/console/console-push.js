@@ -243,7 +243,6 @@ onClick({
   },
   accept: () => proceed(),
   cancelPush,
-  forget,
 });
 
 onInput({
