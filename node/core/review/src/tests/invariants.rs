@@ -177,7 +177,7 @@ fn an_active_invariant_that_cannot_read_the_new_rows_judges_nothing() {
     with_pot(Pot { declaration: Some(&old), ..checked() }, |real| {
         let candidate =
             Pot { migrate: SETS_X, check: LAX, declaration: Some(&new), ..Pot::default() };
-        real.try_pot(candidate, &["a"]).assert_harmless(&[]);
+        real.try_pot(candidate, &["a"]).assert_harmless(&["the active version's invariant"]);
     });
 }
 

@@ -104,9 +104,10 @@ fn a_copy_asks_for_little_more_room_than_its_rows_take() {
 fn a_conversion_that_the_watcher_ends_is_an_objection_and_so_is_the_index_of_its_map() {
     with_seats(|real| {
         for name in ["seats", "by-code"] {
-            let watcher = ending_at(
-                move |stage| matches!(stage, Stage::Converting(of, _) | Stage::Working(of, _) if of == name),
-            );
+            let watcher = ending_at(move |stage| match stage {
+                Stage::Converting(of, _) | Stage::Working(of, _) => of == name,
+                _ => false,
+            });
             assert_untried(|| real.begin(&converted()), under(watcher));
         }
     });

@@ -33,6 +33,7 @@ const TOO_LARGE: &str = "it needs more fuel or memory than a review has";
 const BROKEN_BEFORE: &str = "whether the new version keeps the invariant, which fails already";
 const BROKEN_BY_BOTH: &str = "whether the new version keeps the invariant, which the active \
                               version breaks too";
+const OLD_CANNOT_READ: &str = "the active version's invariant, which cannot read the new rows";
 const NO_CULPRIT: &str = "which call has broken the invariant";
 
 /// The state at the end of a part, on its branch.
@@ -65,7 +66,7 @@ impl Trial<'_> {
         let real = self.real_state()?.view();
         if let Some(old) = real.registry().get(self.candidate.name())
             && !review.score.has_broken_invariant()
-            && self.can_still_judge(old)?
+            && self.can_still_judge(old, review)?
             && self.check_old_before_calls(old, &migrated, review)?
             && self.check_parts(old, tried, review)?
         {
@@ -98,7 +99,7 @@ impl Trial<'_> {
     }
 
     /// Whether the active version has an invariant that understands the rows of the candidate.
-    fn can_still_judge(&self, old: &ActiveModule) -> Result<bool, HostFault> {
+    fn can_still_judge(&self, old: &ActiveModule, review: &mut Review) -> Result<bool, HostFault> {
         if !old.module.has_invariant() || self.is_candidate(old) {
             return Ok(false);
         }
@@ -106,7 +107,11 @@ impl Trial<'_> {
         // Its check also compares each index with the keys of its own index function.
         let work = sdk_rows::all_work(&self.rehearsed.fork.rows(), self.candidate.name())?;
         let has_other_keys = work.iter().any(|(_, work)| work.is_check && work.repaired > 0);
-        Ok(!has_other_keys && invariant::sees_all_rows(&old.module, &self.candidate.module)?)
+        if has_other_keys || !invariant::sees_all_rows(&old.module, &self.candidate.module)? {
+            review.leave_unchecked(OLD_CANNOT_READ.into());
+            return Ok(false);
+        }
+        Ok(true)
     }
 
     /// Whether the migrations have kept the active version's invariant.
