@@ -208,7 +208,7 @@ refuses_plaintext() {
 }
 # From a container in the nodes' network, while a module has settings.
 compose_refuses_strangers() {
-    # The built-in module serves only while the file lists no module.
+    # Only a [[module]] can have settings.
     cp k8s/base/kvstore.wasm "$compose_in/"
     printf '[[module]]\nname = "kvstore-wasm"\npath = "kvstore.wasm"\n%s\n' "$SETTINGS" \
         >>"$compose_in/balsa.toml"

@@ -127,7 +127,7 @@ impl Settings {
 
     fn merged(&self, listed: Table) -> Result<String, Error> {
         let mut all = read(&self.dir.join(OWN))?;
-        // The first `[[module]]` would stop the built-in store.
+        // A new cluster whose file lists modules would lack the built-in store.
         if !listed.is_empty() && !all.contains_key("module") {
             self.update(STORE, embedded::KVSTORE)?;
             let name = embedded::NAME;
