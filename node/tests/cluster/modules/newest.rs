@@ -60,6 +60,8 @@ type Version = (u32, u32);
 struct Model {
     active: Version,
     previous: Option<Version>,
+    /// Whether the setting was edited since the active code came, and not changed with new code.
+    is_edited: bool,
     is_rolled_back: bool,
     is_fetching: bool,
     file: (Code, u32),
@@ -75,8 +77,15 @@ struct Run {
 }
 
 impl Model {
+    fn edit(&mut self, value: u32) {
+        self.file.1 = value;
+        self.active.1 = value;
+        self.is_edited = true;
+    }
+
     fn activate(&mut self, version: Version) {
         self.previous = Some(std::mem::replace(&mut self.active, version));
+        self.is_edited = false;
         self.is_rolled_back = false;
         self.is_fetching = false;
     }
@@ -90,6 +99,7 @@ impl Run {
         let model = Model {
             active: (0, 0),
             previous: None,
+            is_edited: false,
             is_rolled_back: false,
             is_fetching: false,
             file,
@@ -128,13 +138,13 @@ impl Run {
                 model.file = (Code::Good(new), new);
                 model.activate((new, new));
             }
-            Event::RejectedFile => {
-                (model.file, model.is_fetching) = ((Code::Rejected(new), new), false)
+            Event::RejectedFile | Event::HangingFile => {
+                model.is_fetching = matches!(event, Event::HangingFile);
+                let code = if model.is_fetching { Code::Hanging(new) } else { Code::Rejected(new) };
+                model.file = (code, new);
+                model.is_edited = false;
             }
-            Event::HangingFile => {
-                (model.file, model.is_fetching) = ((Code::Hanging(new), new), true)
-            }
-            Event::Setting => (model.file.1, model.active.1) = (new, new),
+            Event::Setting => model.edit(new),
             Event::Push => {
                 let node = self.cluster.running().last().unwrap();
                 activated(&push(node, &almanac::wasm(&new.to_string())).await);
@@ -163,7 +173,11 @@ impl Run {
         let Some(previous) = self.model.previous else { return drop(ran.ends(5)) };
         ran.ends(0);
         if !self.model.is_rolled_back {
+            let was_edited = self.model.is_edited;
             self.model.activate(previous);
+            if was_edited {
+                self.model.edit(self.model.file.1);
+            }
         }
         self.model.is_rolled_back = true;
         self.model.is_fetching = false;
@@ -187,8 +201,10 @@ impl Run {
 
         let file = self.model.file;
         self.model = Model { file, is_fetching: false, ..old };
-        if file.0 == old.file.0 && file.1 != old.file.1 {
-            self.model.active.1 = file.1;
+        if file.0 != old.file.0 {
+            self.model.is_edited = false;
+        } else if file.1 != old.file.1 {
+            self.model.edit(file.1);
         }
     }
 

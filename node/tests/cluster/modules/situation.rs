@@ -29,7 +29,7 @@ async fn stale_reads_have_what_their_node_has_answered(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn a_module_gets_its_old_settings_back_and_knows_of_elections_and_restores() {
+async fn a_module_keeps_later_edits_in_a_rollback_and_knows_of_elections_and_restores() {
     let wasm = almanac::wasm("1");
     let modules = [file("almanac", &wasm)];
     let setup = Setup { modules: Some(&modules), ..Setup::default() };
@@ -56,7 +56,7 @@ async fn a_module_gets_its_old_settings_back_and_knows_of_elections_and_restores
     cluster.balsa(&["module", "rollback", "almanac", "--check"]).await.ends(1);
     cluster.balsa(&["module", "rollback", "almanac", "--allow-breaking"]).await.ends(0);
     let (first_ms, restored_at, setting) = command(&cluster).await;
-    assert_eq!((restored_at, setting), (0, 'a'));
+    assert_eq!((restored_at, setting), (0, 'w'));
 
     cluster.lead(cluster.follower().await).await;
     let second_ms = command(&cluster).await.0;

@@ -94,7 +94,7 @@ impl Checks {
         }
         if view.rollback_config(&module).is_some() {
             notes.push(format!(
-                "{version} returns with the `config` that it last had, which is not the present one"
+                "{version} returns with the `config` that it last had, and then gets later edits"
             ));
         }
         let names_another = |spec: &ModuleSpec| {

@@ -75,6 +75,7 @@ impl Deployment {
             None => {
                 self.entry = None;
                 self.edits.clear();
+                self.edited.clear();
                 self.limits_refused_at = None;
                 self.is_converted = false;
                 self.ask(Request::of(Kind::Removal, Bytes::new(), files.wanted_by));
@@ -92,7 +93,9 @@ impl Deployment {
         }
 
         if is_new_code {
-            edits::forget(&mut self.edits, &edits::changed(&old.config, &new.config));
+            let with_code = edits::changed(&old.config, &new.config);
+            edits::forget(&mut self.edits, &with_code);
+            self.edited.retain(|name| !with_code.contains(name));
             return self.ask_for_file(Kind::File, wanted_by);
         }
 

@@ -73,7 +73,7 @@ pub(crate) fn next(row: &Deployment, facts: &Facts<'_>) -> Step {
     }
 
     // These come before a review, which can take long.
-    if let Some((subject, settings)) = facts.serving().and_then(|it| unapplied(row, it)) {
+    if let Some((subject, settings)) = unapplied(row, facts) {
         return Step::Configure(subject, settings);
     }
 
@@ -118,7 +118,8 @@ pub(crate) fn job(row: &Deployment, restore: u64) -> Option<Job> {
 
 /// The first part of the entry that the active code neither has nor has refused. The limits are
 /// separate, so that a wrong setting cannot hold up a higher quota.
-fn unapplied(row: &Deployment, active: &ActiveModule) -> Option<(Subject, Settings)> {
+pub(crate) fn unapplied(row: &Deployment, facts: &Facts<'_>) -> Option<(Subject, Settings)> {
+    let active = facts.serving()?;
     let entry = row.entry.as_ref().filter(|_| !row.is_converted)?;
     if entry.limits != active.limits && row.limits_refused_at.is_none() {
         let settings = Settings { config: active.config.clone(), limits: entry.limits };
@@ -194,14 +195,33 @@ impl Deployment {
             Subject::Limits if !is_accepted => row.limits_refused_at = Some(0),
             Subject::Edit(at) if !is_accepted => row.edits[*at].refused_at = Some(0),
             Subject::Limits => {}
-            Subject::Edit(at) => drop(row.edits.remove(*at)),
-            Subject::Request { code } => row.decide_request(code, is_accepted, module),
+            Subject::Edit(at) => {
+                row.edited.extend(row.edits.remove(*at).names);
+                row.edited.sort();
+                row.edited.dedup();
+            }
+            Subject::Request { code } => {
+                if is_accepted && module.is_none_or(|it| it.hash != code) {
+                    row.pass_on_edits();
+                }
+                row.decide_request(code, is_accepted, module);
+            }
         }
         if is_accepted {
             // Other code, or the same code with other settings, may accept what was refused.
             row.forget_refusals();
         }
         row
+    }
+
+    /// When other code becomes active. A rollback brings back older settings, so the edits since
+    /// then are made again, one setting at a time: the older code may not know some of them.
+    fn pass_on_edits(&mut self) {
+        let mut edited = std::mem::take(&mut self.edited);
+        if self.pending().is_some_and(|request| request.kind() == Kind::Rollback) {
+            edited.retain(|name| !self.edits.iter().any(|edit| edit.names.contains(name)));
+            edited.into_iter().for_each(|name| edits::add(&mut self.edits, [name].into()));
+        }
     }
 
     fn decide_request(&mut self, code: &Bytes, is_accepted: bool, module: Option<&ActiveModule>) {

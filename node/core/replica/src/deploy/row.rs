@@ -36,6 +36,9 @@ pub(crate) struct Deployment {
     /// Releases up to 0.6.0 stored only hashes of the entry, so its other fields are guesses.
     #[prost(bool, tag = "7")]
     pub(super) is_converted: bool,
+    /// The settings that edits have changed since the active code came. A rollback keeps them.
+    #[prost(string, repeated, tag = "8")]
+    pub(super) edited: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -246,6 +249,11 @@ impl Deployment {
         self.has_entry(spec)
             && self.edits.is_empty()
             && self.file().is_some_and(|(file, _)| file.is_accepted())
+    }
+
+    /// Whether a rollback is followed by steps that give the previous code the later edits.
+    pub(crate) fn has_later_edits(&self) -> bool {
+        !self.edited.is_empty()
     }
 
     pub(crate) fn has_entry(&self, spec: &ModuleSpec) -> bool {

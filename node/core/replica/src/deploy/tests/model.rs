@@ -2,7 +2,7 @@
 //!
 //! The model knows nothing of rows and requests. It has only the one version that is wanted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use balsa_protocol::command::Serving;
 use rand::rngs::StdRng;
@@ -39,6 +39,8 @@ enum Wanted {
 struct Model {
     active: Version,
     previous: Option<Version>,
+    /// The settings that were edited since the active code came.
+    edited: BTreeSet<&'static str>,
     quota: Option<u64>,
     /// The files, as the cluster has last seen them.
     file: Version,
@@ -74,14 +76,15 @@ impl Model {
         let old = std::mem::replace(&mut self.file, file.clone());
         let is_edited = std::mem::replace(&mut self.quota, quota) != quota || old != *file;
         if old.code != file.code {
+            self.edited.retain(|name| old.config[name] == file.config[name]);
             return self.wants_file();
         }
 
-        if old.config != file.config && self.active.code == file.code {
-            self.active.config = file.config.clone();
-        }
-        for (name, value) in file.config.iter().filter(|(name, it)| old.config[*name] != **it) {
+        let has_own_code = old.config != file.config && self.active.code == file.code;
+        let before = if has_own_code { self.active.config.clone() } else { old.config };
+        for (name, value) in file.config.iter().filter(|(name, it)| before[*name] != **it) {
             self.active.config.insert(name, *value);
+            self.edited.insert(name);
         }
         if is_edited && self.is_file_rejected && self.wanted.is_none() {
             self.wants_file();
@@ -99,7 +102,11 @@ impl Model {
         match wanted {
             Wanted::File => self.file.clone(),
             Wanted::Push(code) => Version { code, ..self.active.clone() },
-            Wanted::Rollback => self.previous.clone().unwrap(),
+            Wanted::Rollback => {
+                let mut previous = self.previous.clone().unwrap();
+                previous.config.extend(self.edited.iter().map(|it| (*it, self.file.config[it])));
+                previous
+            }
         }
     }
 
@@ -112,6 +119,9 @@ impl Model {
         self.is_file_accepted |= is_accepted && wanted == Wanted::File;
         self.is_file_rejected = !is_accepted && (self.is_file_rejected || wanted == Wanted::File);
         if is_accepted {
+            if wanted != Wanted::Rollback && version.code != self.active.code {
+                self.edited.clear();
+            }
             let old = std::mem::replace(&mut self.active, version);
             self.previous =
                 if old.code == self.active.code { self.previous.take() } else { Some(old) };
@@ -134,6 +144,7 @@ impl Run {
         let model = Model {
             active: file.clone(),
             previous: None,
+            edited: BTreeSet::new(),
             quota: None,
             file: file.clone(),
             wanted: None,

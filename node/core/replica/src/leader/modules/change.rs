@@ -307,8 +307,17 @@ impl Change {
             drop(held);
             return self.reject(&candidate, &review).await;
         }
+        // An edit may have switched something off. No command may run while a rollback lacks it.
+        let lacks_edits =
+            self.job.origin == Origin::Rollback && self.expect_wanted()?.row.has_later_edits();
+        if lacks_edits && held.is_none() {
+            held = Some(self.hold_commands().await?);
+        }
         let writer = self.stop_predecessors(&candidate, &mut held).await?;
         let logged = self.activate(&writer, &candidate, checked, &review).await?;
+        if lacks_edits && let Err(error) = self.modules.configure(&writer, &self.name).await {
+            tracing::warn!(module = self.name, %error, "later edits of its settings are delayed");
+        }
         drop((writer, held));
 
         match active.filter(|_| depends_on_rows) {

@@ -11,9 +11,12 @@ use super::change::{Change, UNREAD_CONFIG};
 use super::rows::{Read, Ruling, Writer, logs_requests};
 use super::takeover::Kept;
 use super::{Modules, Undecided};
-use crate::deploy::plan::{self, Settings, Step, Subject};
+use crate::deploy::plan::{self, Settings, Step};
 use crate::deploy::{Facts, Listed, stored};
 use crate::desired;
+
+/// For the history, if it is not known which voters have the files.
+const FILES: &str = "files";
 
 /// The files of a majority of the voters, at one moment.
 pub(super) struct Agreed {
@@ -127,9 +130,8 @@ impl Modules {
             match plan::next(&read.row, &facts(name, &view, agreed, kept)) {
                 Step::Log(row) => writer.store(name, &read, *row).await?,
                 Step::Configure(subject, settings) => {
-                    let wanted_by = agreed.map_or("files", |agreed| &agreed.wanted_by);
+                    let wanted_by = agreed.map_or(FILES, |agreed| &agreed.wanted_by);
                     let ruling = configuration(name, &view, &read, settings, wanted_by);
-                    assert!(!matches!(subject, Subject::Request { .. }), "it needs a review");
                     writer.decide(&read, &subject, ruling).await?;
                 }
                 Step::Stop => {
@@ -142,6 +144,21 @@ impl Modules {
                     return Ok(());
                 }
             }
+        }
+    }
+
+    /// Takes the module's steps `Configure` now, instead of in the next round.
+    pub(super) async fn configure(&self, writer: &Writer<'_>, name: &str) -> Result<(), Undecided> {
+        loop {
+            let view = self.applied.view();
+            let read = self.read(&view, name)?;
+            let Some((subject, settings)) =
+                plan::unapplied(&read.row, &facts(name, &view, None, &[]))
+            else {
+                return Ok(());
+            };
+            let ruling = configuration(name, &view, &read, settings, FILES);
+            writer.decide(&read, &subject, ruling).await?;
         }
     }
 
