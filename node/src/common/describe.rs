@@ -102,6 +102,11 @@ pub(crate) fn mib(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
 
+/// Why the file of the module `name` is not active. `by` is the newer request, in words.
+pub(crate) fn replaced_file(name: &str, by: &str) -> String {
+    format!("the file is not deployed because of {by}; `balsa module retry {name}` asks for it")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

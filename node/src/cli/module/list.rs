@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use balsa_protocol::admin::unused_file::Why;
 use balsa_protocol::admin::{Change, ModuleStatus, StatusResponse, Task};
 use balsa_protocol::command::activation::Outcome;
 use balsa_protocol::command::{Activation, Source, Trial, TrialVerdict};
@@ -46,6 +47,10 @@ struct Module<'a> {
     desired: BTreeMap<&'a [u8], Vec<&'a str>>,
     change: Option<&'a Change>,
     last: Option<&'a Activation>,
+    /// The newer request that keeps the file from being deployed, in words.
+    replaced_by: Option<&'a str>,
+    /// The refusal that keeps the file's code or settings from being active.
+    refusal: Option<&'a Activation>,
     /// Of the active code.
     trial: Option<&'a Trial>,
     has_state: bool,
@@ -77,8 +82,15 @@ impl<'a> Module<'a> {
             .find_map(|row| row.trial.as_ref());
         // A refusal changes nothing.
         let settled = rows.find(|row| !is_refused(row));
+        let unused = status.unused_files.iter().find(|file| file.name == name);
+        let unused = unused.and_then(|file| file.why.as_ref());
         Self {
             name,
+            replaced_by: match unused {
+                Some(Why::ReplacedBy(by)) => Some(by),
+                _ => None,
+            },
+            refusal: history.iter().find(|row| unused == Some(&Why::RefusedIndex(row.index))),
             active,
             desired,
             change: status.changes.iter().find(|change| change.name == name),
@@ -118,13 +130,18 @@ impl<'a> Module<'a> {
         for (hash, nodes) in &self.desired {
             terminal.line(format!("  desired: {} on {}", short(hash), nodes.join(", ")))?;
         }
+        if let Some(by) = self.replaced_by {
+            terminal.line(format!("  {}", describe::replaced_file(self.name, by)))?;
+        }
+
+        let is_notable = |row: &&Activation| {
+            is_refused(row) && (self.desired.contains_key(&row.hash[..]) || has_failed_trial(row))
+        };
         if let Some(change @ Change { hash, stage, .. }) = self.change {
             let by = describe::wanted_by(change);
             let text = format!("  changing to {} ({by}): {stage}", short(hash));
             terminal.styled(WARNING, text)?;
-        } else if let Some(row) = self.last.filter(|row| is_refused(row))
-            && (self.desired.contains_key(&row.hash[..]) || has_failed_trial(row))
-        {
+        } else if let Some(row) = self.last.filter(is_notable).or(self.refusal) {
             let mut outcome = outcome(row);
             let verdict =
                 |tried| [trial::summary(tried)].into_iter().chain(trial::reservations(tried));

@@ -9,7 +9,7 @@ use balsa_protocol::command::Activation;
 use balsa_protocol::ids::ModuleHash;
 
 use crate::common::push::{is_refused, report_outcome};
-use crate::common::{Error, Exit, Session, TIMEOUT, code};
+use crate::common::{Error, Exit, Session, TIMEOUT, code, describe};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Without `--timeout`, for all but the review.
@@ -63,8 +63,7 @@ pub(super) async fn run(args: &Args, session: &mut Session<'_>) -> Result<Exit, 
                 "this version was rejected before; waiting for newer settings".to_owned()
             }
             Progress::Replaced(by) => {
-                let retry = format!("`balsa module retry {name}` deploys it");
-                session.terminal.note(&format!("this version gave way to {by}; {retry}"));
+                session.terminal.note(&describe::replaced_file(name, by));
                 return Ok(Exit::Rejected);
             }
             Progress::Active(row) | Progress::Rejected(row) => {

@@ -44,10 +44,13 @@ impl Report {
             let has_all = |it: &ActiveModule| {
                 it.hash == hash && it.config == spec.config && it.limits == spec.limits
             };
+            let is_replaced = matches!(row.file_state(), Some(FileState::Replaced(_)))
+                && module.is_none_or(|it| it.hash != hash);
             let why = match row.refusals().max() {
                 _ if !row.has_entry(spec) => awaits_upgrade(&view, &row, spec)?,
                 _ if row.file_state() == Some(FileState::Pending) => return None,
                 _ if module.is_some_and(has_all) => return None,
+                _ if is_replaced => Why::ReplacedBy(replaced_by(&row)?.into()),
                 Some(index) => Why::RefusedIndex(index),
                 None if module.is_some_and(|it| it.hash == hash) => return None,
                 None => Why::ReplacedBy(replaced_by(&row)?.into()),

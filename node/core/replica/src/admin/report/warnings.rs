@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use balsa_engine::clock::wall_clock_ms;
 use balsa_engine::command::{Refusal, TrapClass};
+use balsa_engine::state_machine::View;
 use balsa_engine::wasm::embedded;
 use balsa_protocol::ids::{NodeId, short};
 use balsa_protocol::{admin, command, peer};
@@ -32,8 +33,8 @@ impl Report {
         warnings.extend(self.clock.log_ahead());
         let mut refusals = self.refused_modules();
         refusals.iter_mut().for_each(|(_, refused)| audience.withhold_words(refused));
-        warnings.extend(refusals.iter().map(refused_in_words));
         let view = self.applied.view();
+        warnings.extend(refusals.iter().map(|(row, why)| refused_in_words(row, why, &view)));
         let serves = |alarm: &&command::NextAlarm| view.registry().get(&alarm.module).is_some();
         warnings.extend(view.alarms().filter(serves).filter_map(alarm_in_words));
         warnings.extend(tasks.iter().filter_map(tasks::warning));
@@ -154,13 +155,16 @@ fn alarm_in_words(alarm: &command::NextAlarm) -> Option<String> {
     backfill.is_some().then(converting)
 }
 
-fn refused_in_words((row, refused): &(command::Activation, command::Refused)) -> String {
-    let (name, version, hash, index) = (&row.name, &row.version, short(&row.hash), row.index);
+fn refused_in_words(row: &command::Activation, refused: &command::Refused, view: &View) -> String {
+    let command::Activation { name, version, hash, index, .. } = row;
     let why = why_refused(refused);
-    format!(
-        "module {name}: {version} {hash} was refused at index {index}; the active module stays: \
-         {why}"
-    )
+    if refused.by_configure && view.registry().row(name).is_some_and(|it| it.hash == hash) {
+        return format!("module {name}: its new settings were refused at index {index}: {why}");
+    }
+
+    let title = format!("{version} {}", short(hash));
+    let title = title.trim_start();
+    format!("module {name}: {title} was refused at index {index}; the active module stays: {why}")
 }
 
 /// In one word, for a metric.
