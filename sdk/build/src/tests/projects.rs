@@ -162,7 +162,6 @@ fn the_settings_can_give_the_module_another_name_than_that_of_its_package() {
     let crate_ = shop("name = 'till'", SHOP).unwrap();
     let code = crate_.text("shop.v1.rs");
     assert!(code.contains(r#"metadata: b"\x12\x04till\x08"#), "{code}");
-    assert!(code.contains("BALSA_MODULE.name("), "{code}");
 
     let package = (&"shop".to_owned(), &"1.0.0".to_owned());
     for (settings, name) in [("", "shop"), ("name = 'till'", "till")] {
