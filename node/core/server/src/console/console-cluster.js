@@ -14,10 +14,7 @@ import { count, digits, duration, rate, time } from "./console-text.js";
 /** A smaller lag is not shown: members do not report their indexes at the same moment. */
 const LAG_SHOWN = 100;
 
-/**
- * A link to the console of a node.
- * @type {(node: Member, text: string) => Element | string}
- */
+/** @type {(node: Member, text: string) => Element | string} */
 export const link = (node, text) => (node.clientAddr.endsWith(":6000")
   ? text // Browsers refuse this port.
   : h("a", { href: `${location.protocol}//${node.clientAddr}/` }, text));

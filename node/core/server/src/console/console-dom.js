@@ -96,10 +96,7 @@ export const table = (label, names, lines) =>
   h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": label },
     h("table", {}, h("thead", {}, titles(names)), h("tbody", {}, lines)));
 
-/**
- * Has the browser save these blobs as one file.
- * @type {(blobs: Blob[], name: string) => void}
- */
+/** @type {(blobs: Blob[], name: string) => void} */
 export function save(blobs, name) {
   const href = URL.createObjectURL(new Blob(blobs));
   Object.assign(document.createElement("a"), { href, download: name }).click();
@@ -111,10 +108,7 @@ export function notice(text, isBad = false) {
   Object.assign($("#notice"), { textContent: text, className: isBad ? "bad" : "", hidden: !text });
 }
 
-/**
- * Shows a dialog. Returns whether the user has confirmed it.
- * @type {(question: string, text: string, yes: string) => Promise<boolean>}
- */
+/** @type {(question: string, text: string, yes: string) => Promise<boolean>} */
 export function confirmed(question, text, yes) {
   $("dialog h2").textContent = question;
   $("dialog p").textContent = text;

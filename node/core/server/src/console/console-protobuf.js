@@ -41,17 +41,11 @@ export function fields(bytes) {
   }
 }
 
-/**
- * The bytes of a field with a message or text.
- * @type {(message: Field[] | undefined, number: number) => Bytes | undefined}
- */
+/** @type {(message: Field[] | undefined, number: number) => Bytes | undefined} */
 export const field = (message, number) => /** @type {Bytes | undefined} */ (
   message?.find((it) => it.number === number && it.type === 2)?.value);
 
-/**
- * An encoded field with bytes.
- * @type {(number: number, value: Bytes) => Bytes}
- */
+/** @type {(number: number, value: Bytes) => Bytes} */
 export const bytesField = (number, value) =>
   joined(Uint8Array.of((number << 3) | 2, ...varint(value.length)), value);
 

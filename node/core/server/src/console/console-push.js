@@ -1,8 +1,7 @@
 // Checking and pushing a module.
 //
 // The check only compares the version with the active one, and ends at once. The push has the one
-// full review. It has no deadline, since a review can take minutes. The push goes on if its
-// stream ends, so Cancel is a request of its own.
+// full review. It has no deadline, since a review can take minutes, and outlasts its stream.
 
 import { OPERATOR, may, operate, session, stream } from "./console-connect.js";
 import {
@@ -21,9 +20,8 @@ import { remarks, trialVerdict } from "./console-trial.js";
 const PUSH_BYTES_MAX = 16 * 2 ** 20;
 
 /**
- * One check or push. `id` is its encoded field `request_id`. `objections` has the ids of those that
- * an operator can accept.
- * @typedef {{ isPush: boolean, skipsTrial?: boolean, id: Bytes, stop: AbortController,
+ * One check or push. `objections` has the ids of those that an operator can accept.
+ * @typedef {{ isPush: boolean, skipsTrial?: boolean, requestId: Bytes, stop: AbortController,
  *   stage?: string, unchecked: string[], objections: string[], result?: Activation,
  *   error?: string }} Attempt
  */
@@ -31,10 +29,7 @@ const PUSH_BYTES_MAX = 16 * 2 ** 20;
 /** @type {{ name: string, wasm?: Bytes, allowed: string[], attempt?: Attempt } | undefined} */
 let chosen;
 
-/**
- * A row of the history.
- * @param {Activation} it
- */
+/** @param {Activation} it */
 export function historyRow(it) {
   const by = it.proposedBy ? `, ${it.proposedBy}` : "";
   const what = it.activated
@@ -121,7 +116,7 @@ async function send(how) {
   file.attempt?.stop.abort();
   const stop = new AbortController();
   /** @type {Attempt} */
-  const attempt = { ...how, id: requestId, stop, stage: "sending", unchecked: [], objections: [] };
+  const attempt = { ...how, requestId, stop, stage: "sending", unchecked: [], objections: [] };
   file.attempt = attempt;
   draw();
 
@@ -165,10 +160,7 @@ function take(event, attempt) {
   latest.modulesRead = "";
 }
 
-/**
- * Decodes the fields of a `balsa.command.v1.Activation` that are shown.
- * @type {(encoded: Bytes) => Activation}
- */
+/** @type {(encoded: Bytes) => Activation} */
 function activation(encoded) {
   const message = fields(encoded);
   /** @param {number} at */
@@ -186,13 +178,12 @@ export function forget() {
   chosen = undefined;
 }
 
-/** Forgets the chosen module, and cancels its push if that is undecided. */
 async function cancelPush() {
   const attempt = chosen?.attempt;
   forget();
   if (!attempt?.isPush || attempt.result) return;
 
-  const request = joined(attempt.id, [10 << 3, 1]);
+  const request = joined(attempt.requestId, [10 << 3, 1]);
   await operate(async ({ token }) => {
     for await (const event of stream(`${OPERATOR}ModulePush`, "proto", request, { token })) {
       take(fields(event), attempt);

@@ -31,10 +31,7 @@ export const samples = {
   entries: [],
 };
 
-/**
- * The key of a timer or a handler among the methods.
- * @param {TaskRuns} task
- */
+/** @param {TaskRuns} task */
 export const taskKey = ({ module, kind, name = "" }) => `${module} ${kind} ${name}`;
 
 /**
@@ -87,10 +84,7 @@ export const sum = (numbers) =>
 /** @param {number[]} numbers */
 export const mean = (numbers) => (numbers.length ? sum(numbers) / numbers.length : 0);
 
-/**
- * The sums of the latency buckets in several samples.
- * @param {Point[]} points
- */
+/** @param {Point[]} points */
 export const mergedLatency = (points) =>
   LATENCY_MS.concat(Infinity).map((_, at) => sum(points.map((point) => point.latency[at])));
 

@@ -77,10 +77,7 @@ export function jsonLine({ key, value, collection, parts = [], problem }) {
 /** @type {(row: Row | undefined, name: string) => string | undefined} */
 export const partOf = (row, name) => row?.parts?.find((it) => it.name === name)?.json;
 
-/**
- * The JSON of each member of an object.
- * @param {string} json Without white space between its tokens.
- */
+/** @param {string} json Without white space between its tokens. */
 export function members(json) {
   /** @type {Map<string, string>} */
   const all = new Map();

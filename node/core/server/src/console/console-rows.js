@@ -271,10 +271,7 @@ function follow(module) {
   if (!readAt || (performance.now() - readAt > FOLLOW_MS && !isReading && !opened)) readAgain();
 }
 
-/**
- * The rows of the chosen group that have the typed key.
- * @type {(own: State) => Query}
- */
+/** @type {(own: State) => Query} */
 function query({ module, group, typed, isStart, isDeclared, isReversed: reverse }) {
   const range = { start: base64(group.start), end: base64(group.end) };
   const all = { ...range, module, decode: true, reverse, withEntries: group.isIndex };
@@ -286,10 +283,7 @@ function query({ module, group, typed, isStart, isDeclared, isReversed: reverse 
   return { ...all, start: base64(start), end: base64(after(start)) };
 }
 
-/**
- * Reads the page that begins at the last start.
- * @param {Bound[]} starts
- */
+/** @param {Bound[]} starts */
 async function read(starts = [{}]) {
   const own = Object.assign(state, { starts, isReading: true, readAt: performance.now() });
   const result = await readGroups(own)

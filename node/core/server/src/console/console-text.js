@@ -30,10 +30,7 @@ export function duration(ms) {
   return `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms`;
 }
 
-/**
- * An estimate, rounded up to seconds or minutes.
- * @param {number | string} ms
- */
+/** @param {number | string} ms */
 export function roughTime(ms) {
   const seconds = Math.max(1, Math.ceil(Number(ms) / 1000));
   return seconds < 120 ? `${seconds} s` : `${Math.ceil(seconds / 60)} min`;
@@ -46,10 +43,7 @@ export const decode = (bytes) => new TextDecoder().decode(bytes);
 export const bytes = (base64 = "") => Uint8Array.from(atob(base64), (char) => char.charCodeAt(0));
 /** @param {Iterable<number>} bytes */
 export const hex = (bytes) => [...bytes].map((byte) => byte.toString(16).padStart(2, "0")).join("");
-/**
- * The first digits of a hash.
- * @param {string} base64
- */
+/** @param {string} base64 */
 export const digits = (base64) => hex(bytes(base64).subarray(0, 6));
 
 /** @param {Uint8Array} bytes */

@@ -46,10 +46,7 @@ export function trialVerdict({ verdict = "", methods = [] }) {
   return `review ${VERDICTS[name] ?? "with a verdict that only a newer balsa knows"}`;
 }
 
-/**
- * What a review has found, what it has not checked, and what an operator has accepted.
- * @param {Trial} trial
- */
+/** @param {Trial} trial */
 export function remarks({ findings = [], warnings = [], unchecked = [], accepted = [] }) {
   /** @type {(lead: string, texts: string[], style?: string) => Element[]} */
   const lines = (lead, texts, style) =>
@@ -66,10 +63,7 @@ const calls = (it) => [it.equal, it.different, it.newErrors, it.trapped]
   .reduce((sum, number) => sum + Number(number ?? 0), 0);
 const methodName = (path = "") => path.replace(/^\//, "");
 
-/**
- * The report of the review in a row of the history.
- * @param {Activation} [row]
- */
+/** @param {Activation} [row] */
 export function trialReport(row) {
   if (!row?.trial) return undefined;
   const { methods = [], findings = [], warnings = [] } = row.trial;
@@ -115,15 +109,13 @@ function described({ kind = "", method, index }) {
   const name = methodName(method) || "a call";
   const remembered = name === "timer" ? "when the clock moves on" : "on a remembered request";
   const place = Number(index) > 0 ? `at log index ${count(index ?? 0)}` : remembered;
+  const whose = /ACTIVE_/.test(kind) ? "the active version's" : "the";
 
   /** @type {Record<string, string>} */
   const texts = {
     TRAP: `${name} traps ${place}, where the active version did not`,
-    INVARIANT_BY_MIGRATION: `its migration breaks the invariant, on the state ${place}`,
-    INVARIANT_BY_CALL: `${name} breaks the invariant ${place}`,
-    ACTIVE_INVARIANT_BY_MIGRATION:
-      `its migration breaks the active version's invariant, on the state ${place}`,
-    ACTIVE_INVARIANT_BY_CALL: `${name} breaks the active version's invariant ${place}`,
+    INVARIANT_BY_MIGRATION: `its migration breaks ${whose} invariant, on the state ${place}`,
+    INVARIANT_BY_CALL: `${name} breaks ${whose} invariant ${place}`,
     INVARIANT_REMOVED: "it has no invariant, although the active version has one",
     BACKGROUND_WORK: `the background work on \`${name}\` cannot finish with the stored rows`,
     EXCUSED_TRAP: `${name} traps ${place}, perhaps only on the copy`,
@@ -133,7 +125,7 @@ function described({ kind = "", method, index }) {
     NEAR_FUEL_LIMIT: `${name} uses more than 80 % of its fuel limit ${place}`,
   };
   // A kind that the node does not know is a number.
-  return texts[`${kind}`.replace("TRIAL_FINDING_KIND_", "")]
+  return texts[`${kind}`.replace(/TRIAL_FINDING_KIND_(ACTIVE_)?/, "")]
     ?? `${name} fails ${place}, in a way that only a newer balsa knows`;
 }
 
