@@ -96,7 +96,7 @@ function progress(file, { isPush, skipsTrial, stage, unchecked, objections, resu
 }
 
 /**
- * Checks or pushes the chosen module. That cancels an earlier attempt.
+ * Checks or pushes the chosen module.
  * @param {{ isPush: boolean, skipsTrial?: boolean }} how
  */
 async function send(how) {

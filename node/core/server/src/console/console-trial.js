@@ -29,7 +29,7 @@ const VERDICTS = {
 };
 
 /**
- * What the node has last answered about the findings of a module.
+ * The node's last details about findings.
  * @type {{ activation?: Activation, details?: Detail[], detailsMissing?: string }}
  */
 let known = {};
