@@ -53,7 +53,7 @@ struct ScratchFile {
     rows: u64,
     /// An upper estimate.
     bytes: u64,
-    /// Those of `bytes` that may still be in the file's cache, and so take no room yet.
+    /// The part of `bytes` that may still be in the file's cache, and so takes no disk space yet.
     cached_bytes: u64,
 }
 
@@ -190,7 +190,9 @@ fn read_part(
     start: &[u8],
     end: Option<&[u8]>,
 ) -> Result<(Overlay, Option<Vec<u8>>), HostFault> {
-    let (mut rows, mut bytes, mut next) = (Overlay::default(), 0, None);
+    let mut rows = Overlay::default();
+    let mut bytes = 0;
+    let mut next = None;
     state.each(start, end, |key, value| {
         if bytes >= UNWRITTEN_BYTES_MAX / 8 {
             next = Some(key.to_vec());

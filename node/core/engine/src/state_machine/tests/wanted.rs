@@ -52,7 +52,8 @@ fn a_newer_request_keeps_every_entry_about_an_older_one_out() {
     on_a_wasm_thread(|| {
         let mut log = Log(open(&SimDisk::default()));
         log.want(0, "first");
-        let (first, activate) = (log.decision(), log.upload());
+        let first = log.decision();
+        let activate = log.upload();
         log.want(first.expected_index, "second");
         let second = log.row();
 

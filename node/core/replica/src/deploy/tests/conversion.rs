@@ -25,8 +25,14 @@ struct Stored {
 }
 
 fn row(index: u64, code: &'static str, source: Source, outcome: Outcome) -> Activation {
-    let (hash, source, version) = (code.into(), source.into(), "1".into());
-    Activation { index, hash, source, version, outcome: Some(outcome), ..Activation::default() }
+    Activation {
+        index,
+        hash: code.into(),
+        source: source.into(),
+        version: "1".into(),
+        outcome: Some(outcome),
+        ..Activation::default()
+    }
 }
 
 impl Stored {

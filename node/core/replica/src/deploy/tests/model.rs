@@ -259,7 +259,8 @@ impl Run {
     }
 
     fn check(&self, seed: u64) {
-        let (model, module) = (&self.model, self.world.state.module.as_ref().unwrap());
+        let model = &self.model;
+        let module = self.world.state.module.as_ref().unwrap();
         let found =
             (text(&module.hash), module.config.clone(), module.limits.map(|it| it.max_bytes));
         let named = (model.active.code.into(), lines(&model.active.config), model.quota.map(Some));

@@ -85,7 +85,8 @@ impl Change {
 
     /// Conducts the change. If that fails, the leader's next round begins another one.
     pub(super) async fn run(self) {
-        let (notes, name) = (&self.modules.notes, &self.name);
+        let notes = &self.modules.notes;
+        let name = &self.name;
         let ended =
             match self.conduct().await {
                 // A file is tried until it is decided, but an operator waits for an answer.

@@ -127,9 +127,10 @@ impl Change {
         }
     }
 
-    /// For a leader whose own files differ from those of the majority.
+    /// Asks the peers for the file, because this leader's own configuration has no URL for the file.
     async fn download_through_peers(&self, sha256: &Bytes) -> Result<Bytes, String> {
-        let (cluster, mut why) = (&self.modules.cluster, "no node has its URL".to_owned());
+        let cluster = &self.modules.cluster;
+        let mut why = "no node has its URL".to_owned();
         for (id, member) in cluster.others() {
             let request = FetchRequest { sha256: sha256.clone(), hash: Bytes::new() };
             let addr = &member.peer_addr;
