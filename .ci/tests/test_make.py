@@ -78,6 +78,17 @@ def test_ci_fails_if_any_runner_of_tests_fails(tmp_path, failing, passes):
     assert (ran.returncode == 0) == passes, ran.stdout + ran.stderr
 
 
+def test_ci_saves_its_cache_before_the_tests_and_after_they_have_failed(tmp_path):
+    program = """#!/bin/sh
+case "$0 $*" in
+    '.ci/cache save') echo save >>steps ;;
+    *nextest*alone::*--skip*) echo tests >>steps; exit 1 ;;
+esac
+"""
+    assert run(tmp_path, program, ".ci/run").returncode != 0
+    assert (tmp_path / "steps").read_text().split() == ["save", "tests", "save"]
+
+
 @pytest.mark.parametrize("target", ["tset", "test-tset", "bench-tset", "all"])
 def test_an_unknown_target_fails(tmp_path, target):
     ran = run(tmp_path, "#!/bin/sh\n", "make", target)
