@@ -98,15 +98,15 @@ async fn the_first_file_is_found_without_listing_those_behind_it() {
 
 #[tokio::test]
 async fn uploads_outlast_errors_throttling_cuts_and_lost_answers() {
-    let faults = [Fault::Status(500), Fault::Throttle, Fault::CutRequest, Fault::LoseAnswer];
-    let uploads = faults.into_iter().flat_map(|fault| [(fault, 1000), (fault, LARGE)]);
-    futures::future::join_all(uploads.map(async |(fault, size)| {
-        let Some((s3, store)) = start() else { return };
-        once(&s3, fault);
-        assert_eq!(store.put("file", noise(1, size)).await, Ok(()), "{fault:?}, {size}");
-        assert!(s3.get("top/file").unwrap() == noise(1, size), "{fault:?}, {size}");
-    }))
-    .await;
+    // In turn: on a busy machine, a request behind eight uploads can exceed the store's timeout.
+    for fault in [Fault::Status(500), Fault::Throttle, Fault::CutRequest, Fault::LoseAnswer] {
+        for size in [1000, LARGE] {
+            let Some((s3, store)) = start() else { return };
+            once(&s3, fault);
+            assert_eq!(store.put("file", noise(1, size)).await, Ok(()), "{fault:?}, {size}");
+            assert!(s3.get("top/file").unwrap() == noise(1, size), "{fault:?}, {size}");
+        }
+    }
 }
 
 #[tokio::test]
