@@ -7,7 +7,7 @@ use balsa_engine::testing::{COMMAND, ModuleSection, Tape};
 use balsa_protocol::command::TrialFindingKind;
 
 use crate::access::rules::{allow, token};
-use crate::fixtures::operator::{push, refused};
+use crate::fixtures::operator::{activated, push, refused};
 use crate::harness::{Cluster, File, Setup, until};
 
 const PUT: &str = "tape.v1.Tape/Put";
@@ -71,8 +71,13 @@ async fn a_migration_that_cannot_finish_is_refused_by_a_check_a_dry_run_and_a_pu
 
 /// A module whose only command runs these instructions.
 fn with_command(code: &str) -> Vec<u8> {
+    with_command_and("", code)
+}
+
+/// The same module, with further imports and functions.
+fn with_command_and(more: &str, code: &str) -> Vec<u8> {
     let text = format!(
-        r#"(module (import "balsa_v1" "output" (func $output (param i32 i32)))
+        r#"(module (import "balsa_v1" "output" (func $output (param i32 i32))) {more}
              (memory (export "memory") 1) (func (export "balsa_abi_1"))
              (func (export "balsa_call") (param i32 i32) (result i32)
                {code} (call $output (i32.const 0) (i32.const 0)) (i32.const 0)))"#
@@ -82,12 +87,16 @@ fn with_command(code: &str) -> Vec<u8> {
     wasm
 }
 
-#[tokio::test]
-async fn a_restarted_node_tries_the_commands_in_its_log() {
+/// One open node, whose only command does nothing.
+async fn start_with_command() -> Cluster {
     let wasm = with_command("");
     let files = [File { name: "tape", wasm: &wasm, allow_breaking: false }];
-    let setup = Setup { replicas: 1, modules: Some(&files), ..Setup::default() };
-    let mut cluster = Cluster::start(setup).await;
+    Cluster::start(Setup { replicas: 1, modules: Some(&files), ..Setup::default() }).await
+}
+
+#[tokio::test]
+async fn a_restarted_node_tries_the_commands_in_its_log() {
+    let mut cluster = start_with_command().await;
     cluster.balsa(&["call", PUT, "{}"]).await.ends(0);
 
     // After an orderly stop, the node does not apply the command again.
@@ -191,21 +200,31 @@ async fn a_check_of_an_endless_migration_ends_in_its_timeout_and_frees_the_node(
     run(cluster, "deployer", CHECK, 1).await;
 }
 
+/// A migration without an end. Each step writes 60 kB, so the review soon moves its copy to a file.
+const ENDLESS: &str = r#"
+    (import "balsa_v1" "put" (func $put (param i32 i32 i32 i32)))
+    (import "balsa_v1" "backfill" (func $backfill (param i32 i32)))
+    (func $step (result i32)
+      (call $put (i32.const 0) (i32.const 1) (i32.const 0) (i32.const 60000))
+      (call $backfill (i32.const 0) (i32.const 0))
+      (i32.const 0))
+    (func (export "balsa_migrate") (param i32) (result i32) (call $step))
+    (func (export "balsa_backfill") (param i32) (result i32) (call $step))"#;
+
 #[tokio::test]
 async fn an_endless_check_does_not_hold_up_a_push() {
-    let cluster = &start().await;
-    write_next(cluster, "", u32::MAX);
-    let hotfix = Tape { version: "0.1.1", backfill: 1, ..Tape::default() };
-    fs::write(cluster.dir().join("hotfix.wasm"), hotfix.wasm()).unwrap();
+    let cluster = start_with_command().await;
+    let endless = cluster.dir().join("endless.wasm").display().to_string();
+    fs::write(&endless, with_command_and(ENDLESS, "")).unwrap();
 
-    let push = async {
+    let hotfix = async {
         let copies = || fs::read_dir(cluster.nodes[0].data_dir.join("tmp")).unwrap().count();
         until("the check has its copy on disk", async || (copies() > 0).then_some(())).await;
-        run(cluster, "deployer", "module push DIR/hotfix.wasm", 0).await
+        push(&cluster.nodes[0], &with_command("nop")).await
     };
-    let check = format!("{CHECK} --allow pause:0.2.0");
+    let check = ["module", "check", &endless, "--against-cluster", "--allow-breaking"];
     tokio::select! {
-        printed = run(cluster, "deployer", &check, 0) => panic!("the check has ended: {printed}"),
-        printed = push => assert!(printed.contains("activated"), "{printed}"),
+        ran = cluster.balsa(&check) => panic!("the check has ended: {ran:?}"),
+        row = hotfix => drop(activated(&row)),
     }
 }
