@@ -17,6 +17,7 @@ jobs:
           - audit
           - test-rust-long
           - test-typescript-long test-rustdoc
+          - test-kubernetes
           - test-kubernetes-long
           - test-etcd-long
           - test-package

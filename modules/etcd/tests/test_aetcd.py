@@ -6,10 +6,12 @@ import sys
 from xml.etree import ElementTree
 
 import left_out
+import pytest
 from stores import environment, tool
 from timeouts import has_pytest_only_timed_out
 
 
+@pytest.mark.long
 def test_the_suite_of_aetcd_passes(store, tmp_path):
     path = f"{tool('etcd', 'bin')}:{os.environ['PATH']}"
     env = environment(PATH=path, TEST_ETCD_HTTP_URL=store.url())

@@ -171,6 +171,7 @@ class Custom:
         self.kube.until(lambda: self.cached() == set(names), f"{self.path} has {names}")
 
 
+@pytest.mark.long
 def test_the_watches_of_300_custom_resources_outlive_the_store(kube, store, tmp_path):
     kinds = [Custom(kube, number) for number in range(300)]
 

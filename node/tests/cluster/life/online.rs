@@ -375,17 +375,12 @@ fn assert_holds(language: &str, seeds: u64) {
     on_a_deep_stack(run).unwrap();
 }
 
-#[test]
-fn values_and_keys_change_without_a_pause_in_rust() {
-    assert_holds("rust", 9);
-}
-
 mod long {
     use super::*;
 
     #[test]
     #[ignore = "long"]
-    fn values_and_keys_change_without_a_pause_in_rust_for_many_seeds() {
+    fn values_and_keys_change_without_a_pause_in_rust() {
         assert_holds("rust", 45);
     }
 

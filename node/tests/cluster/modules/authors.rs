@@ -192,33 +192,6 @@ async fn dev_activates_the_module_on_each_save_and_keeps_it_if_the_build_fails()
     dev.says("[repeated:a]", 1).await;
 }
 
-#[tokio::test]
-async fn dev_follows_saves_in_shared_code_even_if_no_build_has_succeeded() {
-    let _turn = turn().await;
-    let project = new_project("sharing").await;
-    let shared = project.with_file_name("sharing prices");
-    let save = |file: &str, text: &str| {
-        fs::create_dir_all(shared.join("src")).unwrap();
-        fs::write(shared.join(file), text).unwrap();
-    };
-    save("Cargo.toml", "[package]\nname = 'prices'\nedition = '2024'\n[workspace]\n");
-    save("src/lib.rs", "pub const BONUS: u64 = ;");
-    save("bonus.txt", "1");
-    let dependency = "[dependencies]\nprices.path = '../sharing prices'";
-    edit(&project, "Cargo.toml", "[dependencies]", dependency);
-    edit(&project, "src/lib.rs", "GetResponse { total: ", "GetResponse { total: prices::BONUS + ");
-
-    let dev = Dev::start(&project);
-    dev.says("Each save tries again", 1).await;
-    save("src/lib.rs", "pub const BONUS: u64 = include!(\"../bonus.txt\");");
-    dev.says(": activated", 1).await;
-    assert_eq!(dev.call("Sharing/Get", "{}").await.json()["total"], "1");
-
-    save("bonus.txt", "2");
-    dev.says(": activated", 2).await;
-    assert_eq!(dev.call("Sharing/Get", "{}").await.json()["total"], "2");
-}
-
 /// The names that the code gets are in `tests/fixtures/awkward/lib.rs`.
 #[tokio::test]
 async fn code_of_awkward_protos_compiles_without_warnings_and_has_no_doctests() {
@@ -362,4 +335,41 @@ async fn a_module_passes_a_dry_run_and_a_push_and_is_in_the_history() {
         commands_print_what_is_shown(&cluster, &lock),
         commands_print_what_is_shown(&cluster, &queue),
     );
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn dev_follows_saves_in_shared_code_even_if_no_build_has_succeeded() {
+        let _turn = turn().await;
+        let project = new_project("sharing").await;
+        let shared = project.with_file_name("sharing prices");
+        let save = |file: &str, text: &str| {
+            fs::create_dir_all(shared.join("src")).unwrap();
+            fs::write(shared.join(file), text).unwrap();
+        };
+        save("Cargo.toml", "[package]\nname = 'prices'\nedition = '2024'\n[workspace]\n");
+        save("src/lib.rs", "pub const BONUS: u64 = ;");
+        save("bonus.txt", "1");
+        let dependency = "[dependencies]\nprices.path = '../sharing prices'";
+        edit(&project, "Cargo.toml", "[dependencies]", dependency);
+        edit(
+            &project,
+            "src/lib.rs",
+            "GetResponse { total: ",
+            "GetResponse { total: prices::BONUS + ",
+        );
+
+        let dev = Dev::start(&project);
+        dev.says("Each save tries again", 1).await;
+        save("src/lib.rs", "pub const BONUS: u64 = include!(\"../bonus.txt\");");
+        dev.says(": activated", 1).await;
+        assert_eq!(dev.call("Sharing/Get", "{}").await.json()["total"], "1");
+
+        save("bonus.txt", "2");
+        dev.says(": activated", 2).await;
+        assert_eq!(dev.call("Sharing/Get", "{}").await.json()["total"], "2");
+    }
 }

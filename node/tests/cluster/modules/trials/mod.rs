@@ -49,23 +49,6 @@ async fn a_version_in_rust_that_fails_for_one_request_in_fifty_is_rejected() {
     rig.cluster.assert_same_state().await;
 }
 
-#[tokio::test]
-async fn a_version_in_typescript_that_fails_for_one_request_in_fifty_is_rejected() {
-    let Some(packages) = till::node_packages() else { return balsa_skip::skipped("Node.js") };
-    let project = tempfile::tempdir().unwrap();
-    till::create_in_typescript(project.path(), &packages).await;
-    let sound = till::build(project.path()).await;
-    till::plant_bug_in_typescript(project.path());
-    let faulty = till::build(project.path()).await;
-
-    let rig = &Rig::start(&sound).await;
-    rig.under_load(async {
-        the_files_and_a_push_are_rejected(rig, &faulty, "applyDiscount").await;
-        the_corrected_version_passes(rig, &salted(&sound, "corrected")).await;
-    })
-    .await;
-}
-
 /// The id that accepts the findings of this version's trial.
 fn id_of(wasm: &[u8]) -> String {
     let digits: String = ModuleHash::of(wasm).0[..6].iter().map(|it| format!("{it:02x}")).collect();
@@ -250,4 +233,26 @@ async fn a_trial_can_be_skipped(rig: &Rig, faulty: &[u8], corrected: &[u8]) {
 
     let row = rig.replace_files(faulty, "skip_trial = true").await;
     assert_activated(&row, TrialVerdict::Skipped);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn a_version_in_typescript_that_fails_for_one_request_in_fifty_is_rejected() {
+        let Some(packages) = till::node_packages() else { return balsa_skip::skipped("Node.js") };
+        let project = tempfile::tempdir().unwrap();
+        till::create_in_typescript(project.path(), &packages).await;
+        let sound = till::build(project.path()).await;
+        till::plant_bug_in_typescript(project.path());
+        let faulty = till::build(project.path()).await;
+
+        let rig = &Rig::start(&sound).await;
+        rig.under_load(async {
+            the_files_and_a_push_are_rejected(rig, &faulty, "applyDiscount").await;
+            the_corrected_version_passes(rig, &salted(&sound, "corrected")).await;
+        })
+        .await;
+    }
 }
