@@ -194,7 +194,7 @@ impl Change {
     }
 }
 
-/// Those of the other modules that the candidate may call, or be called by.
+/// The generations of the other modules that the candidate may call, or be called by.
 fn related_generations(registry: &Registry, candidate: &Candidate) -> Vec<u64> {
     let is_related = |other: &Module| {
         other.name() != candidate.name() && (other.invokes() || candidate.module.invokes())
