@@ -70,7 +70,7 @@ def test_skipped_tests_are_in_one_list_and_fail_only_ci(tmp_path, command, statu
         ("*python*modules/etcd*", False),
         ("*python*k8s/tests*", False),
         ("*npm*' test '*", False),
-        ("'k8s/tests/kind/run start '*", False),
+        ("'k8s/tests/kind/run images '*", False),
     ],
 )
 def test_ci_fails_if_any_runner_of_tests_fails(tmp_path, failing, passes):

@@ -16,7 +16,7 @@ jobs:
         targets:
           - audit
           - test-rust-long
-          - test-typescript-long test-rustdoc
+          - test-typescript-long test-rustdoc test-docs
           - test-kubernetes
           - test-kubernetes-long
           - test-etcd-long

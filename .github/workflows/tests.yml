@@ -1,4 +1,4 @@
-# What .ci/run does, as parallel jobs, and `make test` on arm64.
+# What .ci/run does, all tests on Kubernetes and of the site, and `make test` on arm64, as jobs.
 name: tests
 on:
   push:
