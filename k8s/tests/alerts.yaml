@@ -54,8 +54,6 @@ tests:
       - {series: 'balsa_rate_refusals_total{namespace="a",pod="balsa-0",rate="jobs"}', values: 0+6000x120}
       - {series: 'balsa_module_state_bytes{namespace="a",pod="balsa-0",module="kv",hash="11"}', values: 790x120}
       - {series: 'balsa_module_quota_bytes{namespace="a",pod="balsa-0",module="kv",hash="11"}', values: 1000x120}
-      - {series: 'balsa_sessions{namespace="a",pod="balsa-0"}', values: 1000x120}
-      - {series: 'balsa_sessions_limit{namespace="a",pod="balsa-0"}', values: 1000000x120}
       - {series: 'balsa_opaque_keys_full_seconds{namespace="a",pod="balsa-0"}', values: 31536000x120}
       - {series: 'balsa_sequence_refusals_total{namespace="a",pod="balsa-0",cause="full"}', values: 7x120}
       - {series: 'process_start_time_seconds{namespace="a",pod="balsa-0",job="balsa-headless"}', values: 1700000000x120}
@@ -160,8 +158,6 @@ tests:
       - {series: 'balsa_module_state_bytes{namespace="a",pod="balsa-0",module="kv",hash="11"}', values: 810x120}
       - {series: 'balsa_module_quota_bytes{namespace="a",pod="balsa-0",module="kv",hash="11"}', values: 1000x120}
       - {series: 'balsa_module_warning{namespace="a",pod="balsa-0",module="kv"}', values: 1x120}
-      - {series: 'balsa_sessions{namespace="a",pod="balsa-0"}', values: 900x120}
-      - {series: 'balsa_sessions_limit{namespace="a",pod="balsa-0"}', values: 1000x120}
       - {series: 'balsa_opaque_keys_full_seconds{namespace="a",pod="balsa-0"}', values: 40000x120}
       - {series: 'balsa_sequence_refusals_total{namespace="a",pod="balsa-0",cause="full"}', values: 0+1x120}
       - {series: 'process_start_time_seconds{namespace="a",pod="balsa-0",job="balsa-headless"}', values: 1700000000+60x120}
@@ -215,7 +211,6 @@ tests:
       BalsaCallsFail: [{namespace: a}]
       BalsaQuotaFilling: [{namespace: a, module: kv}]
       BalsaModuleWarns: [{namespace: a, module: kv}]
-      BalsaKeysFull: [{namespace: a}]
       BalsaOpaqueKeysFull: [{namespace: a}]
       BalsaSequencesRefused: [{namespace: a, cause: full}]
       BalsaCertificateExpires: [{namespace: a, pod: balsa-0}, {namespace: a, pod: balsa-1}]

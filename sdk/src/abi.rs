@@ -12,7 +12,7 @@ use prost::{Enumeration, Message};
 #[cfg(not(target_arch = "wasm32"))]
 pub use crate::collections::succession::{Concern, Finding, Successor, title};
 pub use edit::{Edit, Edited, FAILED_ROW, FailedRow, Mode, RowEdit};
-pub use effect::{Answer, Effect, GRPC, Header, Response, Sent, SentEffects};
+pub use effect::{Answer, Effect, GRPC, Header, Response, Seed, Sent, SentEffects, Timing};
 
 /// How the names of the SDK's own collections begin.
 pub const RESERVED: &str = "balsa.";

@@ -220,7 +220,7 @@ forward! {
     output(bytes: &[u8]) = imports::output;
     log(level: crate::Level, text: &str) = imports::log;
     invoke(path: &str, request: &[u8]) -> Result<Vec<u8>, Status> = imports::invoke;
-    send(effect: Effect) -> Result<String, Status> = imports::send;
+    send(effect: Effect) -> Result<String, Status> = request::send_named;
     send_keyed(effect: Effect, key: &str) -> Result<String, Status> = imports::send_keyed;
     withdraw(target: &str, key: &str) = imports::withdraw;
     percent_encode(out: &mut String, text: &str) = request::encode;

@@ -12,7 +12,7 @@
 //!
 //! fn pay(ctx: &mut Context, order: u64, card: &str) -> Result<(), Status> {
 //!     let charge = PAYMENTS.post("/charges").form(&[("card", card)]);
-//!     charge.key(&format!("order-{order}")).send(ctx, &CHARGED, &order)?;
+//!     charge.name(&format!("charge-{order}")).send(ctx, &CHARGED, &order)?;
 //!     STATES.insert(ctx, &order, &"charging".to_owned())
 //! }
 //!
@@ -40,7 +40,7 @@ mod sent;
 mod tests;
 
 pub use handler::{Handler, Outcome};
-pub use request::{Request, Target};
+pub use request::{Named, Request, Target, Unnamed};
 pub use response::Response;
 pub use sent::{Effects, Sent};
 
@@ -49,6 +49,7 @@ pub mod private {
     pub use super::handler::{
         Handlers, Listed, answer, distinct, register, section, section_len, tags, tags_len,
     };
+    pub use super::request::HasName;
     pub use super::response::Protocol;
     pub use super::sent::check;
 }

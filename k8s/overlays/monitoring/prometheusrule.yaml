@@ -454,17 +454,6 @@ spec:
             description: The module's own probe fails.
             runbook: docs/reference/alerts.md#balsamodulewarns
 
-        - alert: BalsaKeysFull
-          expr: max by (namespace) (balsa_sessions / balsa_sessions_limit) > 0.8
-          for: 5m
-          labels:
-            severity: warning
-          annotations:
-            summary: Balsa in {{ $labels.namespace }} has nearly reached its limit of idempotency keys
-            description: Idempotency keys use over 80 % of their limit, so commands with keys are slower or rejected.
-              They use {{ $value | humanizePercentage }}.
-            runbook: docs/reference/alerts.md#balsakeysfull
-
         # A full room is no cause for an alert: old keys stay until their room is needed.
         - alert: BalsaOpaqueKeysFull
           expr: min by (namespace) (balsa_opaque_keys_full_seconds) < 12 * 3600

@@ -90,7 +90,8 @@ fn abandon(ctx: &mut Context, number: u32) -> Result<(), Status> {
 
 fn cancel(ctx: &mut Context, number: u32) -> Result<(), Status> {
     let seat = find(ctx, number, State::Cancelling)?;
-    PAYMENTS.delete("/charges").segment(&seat.charge).send(ctx, &CANCELLED, &number).map(drop)
+    let cancellation = PAYMENTS.delete("/charges").segment(&seat.charge);
+    cancellation.name(&format!("cancel-{number}")).send(ctx, &CANCELLED, &number).map(drop)
 }
 
 fn cancelled(ctx: &mut Context, number: u32, outcome: Outcome) -> Result<(), Status> {

@@ -147,18 +147,6 @@ def test_the_status_shows_an_unfinished_import(start):
 
 
 @pytest.mark.long
-def test_the_status_warns_before_idempotency_keys_are_full(start):
-    store = start(Balsa, toml="[limits]\nidempotency_keys = 1000\nidempotency_window_ms = 3600000")
-    with Client(store) as client:
-        for number in range(750):
-            if number == 700:
-                assert "idempotency" not in warnings(store)
-            key = [("idempotency-key", str(number))]
-            client.methods["Put"](pb.PutRequest(key=b"a"), metadata=key, timeout=PATIENCE)
-    assert "75 % of 1000 idempotency keys are in use" in warnings(store)
-
-
-@pytest.mark.long
 def test_without_a_quota_the_size_in_use_follows_the_data(store, client):
     for _ in range(20):
         revision = client.Put(key=b"a", value=bytes(1_000_000)).header.revision

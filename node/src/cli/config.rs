@@ -151,11 +151,7 @@ fn show(config: &Config) -> String {
             for (key, value) in keys {
                 let (origin, effect) =
                     (config.settings.origin(section, key), Effect::of(section, key));
-                // To set this one to its default would lower the limit.
-                let line = match key == "idempotency_keys" && !config.sets_idempotency_keys() {
-                    true => format!("# {key}: as many as fit into 1 GiB"),
-                    false => format!("{key} = {value}"),
-                };
+                let line = format!("{key} = {value}");
                 writeln!(text, "{line:48}  # {origin}; {effect}").expect("a String grows");
             }
         }
@@ -182,7 +178,6 @@ mod tests {
         let shown = show(&first);
         let second = Source::default().parse(&shown).unwrap_or_else(|e| panic!("{e}\n{shown}"));
         assert_eq!(first.settings.values, second.settings.values);
-        assert!(!second.sets_idempotency_keys());
         insta::assert_snapshot!(shown, @r#"
         # Each key with what set it and when a change takes effect
         # (docs/reference/configuration.md).
@@ -198,14 +193,11 @@ mod tests {
         [limits]
         command_fuel = 50000000                           # default; replicated
         command_write_bytes = "16 MiB"                    # default; replicated
-        idempotency_bytes = "512 MiB"                     # default; replicated
-        # idempotency_keys: as many as fit into 1 GiB     # default; replicated
         idempotency_window_ms = 120000                    # default; replicated
         memory_bytes = 2000000                            # ; replicated
         migrate_bytes = "64 MiB"                          # default; replicated
         migrate_fuel = 2000000000                         # default; replicated
         migrate_writes = 100000                           # default; replicated
-        opaque_keys_bytes = "1 GiB"                       # default; replicated
         query_fuel = 200000000                            # default; replicated
 
         [log]

@@ -37,8 +37,8 @@ pub(super) enum Command {
     Retry {
         #[command(flatten)]
         filter: Filter,
-        /// Without KEY, also send effects that may have been sent before a restore. A target may
-        /// then act twice
+        /// With KEY, send even an overdue effect. Without KEY, also send effects that may have been
+        /// sent before a restore. A target may then act twice
         #[arg(long)]
         yes: bool,
     },
@@ -195,7 +195,8 @@ async fn change(
     } else {
         let found = find(&client, request.clone()).await?;
         let places = request.keys.iter().map(|key| of_key(kind, key, &found));
-        let places = places.collect::<Result<Vec<_>, _>>()?.concat();
+        let mut places = places.collect::<Result<Vec<_>, _>>()?.concat();
+        places.iter_mut().for_each(|place| place.confirmed = is_confirmed);
         (found, places)
     };
     let mut count = 0;
@@ -217,6 +218,10 @@ async fn change(
     }
     let verb = match (kind, count) {
         (Kind::Retry, 0) => "retried",
+        (Kind::Retry, _) if request.keys.is_empty() => {
+            "retried; those that fail again stay in `balsa effects list`. Overdue ones fail again \
+             unsent: to send one, retry it by its key"
+        }
         (Kind::Retry, _) => "retried; those that fail again stay in `balsa effects list`",
         _ => "dropped",
     };

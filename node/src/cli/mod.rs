@@ -18,6 +18,7 @@ mod close;
 mod config;
 mod console;
 mod dev;
+mod drop_responses;
 mod effects;
 mod export;
 mod health;
@@ -69,10 +70,11 @@ Without --endpoints, clients use the local cluster in --dir, else the one in .ba
 here or in a directory above, else this machine's node (BALSA_CONFIG), else 127.0.0.1:6000. Clients
 use TLS for https://HOST:PORT, and with --ca or --cert for all endpoints.
 
-Admin commands (audit, backup, close, console, effects, export, import, logs, member, module push,
-retry, drop, rows, edit, check --against-cluster, and recover --all) need a node's Unix socket or
-peer port. Without --socket and --peers, they use the peer ports of the nodes at --endpoints, else
-the sockets of the local cluster, else the socket of this machine's node (BALSA_CONFIG).
+Admin commands (audit, backup, close, console, drop-responses, effects, export, import, logs,
+member, module push, retry, drop, rows, edit, check --against-cluster, and recover --all) need a
+node's Unix socket or peer port. Without --socket and --peers, they use the peer ports of the nodes
+at --endpoints, else the sockets of the local cluster, else the socket of this machine's node
+(BALSA_CONFIG).
 
 Any of --endpoints, --dir, --socket and --peers overrides the variables of all four. A command that
 cannot use the address that it was given fails, and tries no other.";
@@ -126,6 +128,8 @@ enum Command {
     /// Show, retry, drop and pause the requests that modules send to targets
     #[command(subcommand)]
     Effects(effects::Command),
+    /// Delete the responses that are stored for retries, and keep their idempotency keys
+    DropResponses(drop_responses::Args),
     /// Print the recent log lines, traps and finished effects of modules
     Logs(logs::Args),
     /// Store a value
@@ -234,6 +238,7 @@ async fn dispatch(command: Command, session: &mut Session<'_>) -> Result<Exit, E
         Command::Audit(args) => audit::run(&args, session).await,
         Command::Member(command) => member::run(command, session).await,
         Command::Effects(command) => effects::run(command, session).await,
+        Command::DropResponses(args) => drop_responses::run(&args, session).await,
         Command::Logs(args) => logs::run(&args, session).await,
         Command::Put(args) => kv::put(&args, session).await,
         Command::Get(args) => kv::get(&args, session).await,

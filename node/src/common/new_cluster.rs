@@ -14,7 +14,7 @@ pub(crate) const PAUSED: &str = "\
 Effects are paused, because the old cluster may have sent some of those that wait.
 Check them with `balsa effects list`, and then run `balsa effects resume`.
 Timers that were due since then run again. Resuming holds their effects if the target could act
-twice (key_lifetime_ms, at_most_once, or a module of an old release that does not name its keys).
+twice: by key_lifetime_ms or at_most_once, or because an effect's key may have changed.
 Then retry or drop each of `balsa effects list --state held`.";
 
 /// Whether a new cluster with this state has targets, for which its pause matters.

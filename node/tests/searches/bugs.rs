@@ -129,7 +129,7 @@ pub(crate) const BUGS: [Bug; 14] = [
         name: "twice",
         file: "payment.rs",
         right: "\n        _ => abandon(ctx, number),",
-        wrong: "\n        _ => PAYMENTS.post(\"/charges\").send(ctx, &CHARGED, &number).map(drop),",
+        wrong: "\n        _ => PAYMENTS.post(\"/charges\").name(\"again\").send(ctx, &CHARGED, &number).map(drop),",
         from: None,
     },
     // Charged, never booked: a refusal frees the seat, although an earlier attempt may have arrived.

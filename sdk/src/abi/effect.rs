@@ -18,6 +18,7 @@ const PATH_BYTES_MAX: usize = 4 * 1024;
 const HEADERS_BYTES_MAX: usize = 8 * 1024;
 const HEADERS_MAX: usize = 32;
 const KEY_BYTES_MAX: usize = 128;
+const EFFECT_NAME_BYTES_MAX: usize = 1024;
 
 /// Headers that route or frame a request, override its method, carry credentials, or are set by the
 /// node. `*` stands for any text.
@@ -46,6 +47,29 @@ pub struct Effect {
     pub handler: String,
     #[prost(bytes = "bytes", tag = "7")]
     pub tag: Bytes,
+    /// The idempotency key is derived from it, unless the module chooses the key.
+    #[prost(string, tag = "8")]
+    pub name: String,
+}
+
+/// The value in the row of a timer.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Seed {
+    #[prost(bytes = "vec", tag = "1")]
+    pub seed: Vec<u8>,
+    #[prost(enumeration = "Timing", tag = "2")]
+    pub timing: i32,
+}
+
+/// Where the time of a timer is from. After a restore, it tells which runs may be repeats.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+pub enum Timing {
+    /// From the module, which may have counted from the present time.
+    Chosen = 0,
+    /// From the timer's period.
+    Regular = 1,
+    /// The same, but the run that has set it was so late that times are left out.
+    AfterAGap = 2,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -134,6 +158,9 @@ impl Sent {
 impl Effect {
     /// No valid effect needs more bytes. Hosts check this before they decode one.
     pub const ENCODED_BYTES_MAX: usize = EFFECT_BODY_BYTES_MAX + 32 * 1024;
+    /// Modules get this text, so it cannot change.
+    pub const NAME_IS_TAKEN: &str = "cannot send to the target: this run has already sent an \
+        effect with this name; let the name say who or what each effect is for";
 
     pub fn is_grpc(&self) -> bool {
         self.method == GRPC
@@ -142,6 +169,12 @@ impl Effect {
     /// Fails with the message of INVALID_ARGUMENT, which has no path and no value of a header.
     pub fn check(&self) -> Result<(), String> {
         self.check_parts().map_err(|why| format!("cannot send to the target: {why}"))
+    }
+
+    /// Checks the name that an SDK gives an effect without a key. To a node, an empty name is none.
+    pub fn check_name(&self) -> Result<(), &'static str> {
+        let fits = (1..=EFFECT_NAME_BYTES_MAX).contains(&self.name.len());
+        require(fits, "cannot send to the target: the name of an effect has 1 to 1024 bytes")
     }
 
     /// Checks a key that a module has named, and fails like [`check`](Self::check). A valid one
@@ -332,6 +365,7 @@ mod tests {
             body: vec![0; EFFECT_BODY_BYTES_MAX].into(),
             handler: "a".repeat(NAME_BYTES_MAX),
             tag: vec![0; EFFECT_TAG_BYTES_MAX].into(),
+            name: "a".repeat(EFFECT_NAME_BYTES_MAX),
         };
         assert_eq!(largest.check(), Ok(()));
         assert!(largest.encoded_len() <= Effect::ENCODED_BYTES_MAX);

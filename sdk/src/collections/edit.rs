@@ -149,7 +149,7 @@ fn write_time(
     // A state key is no seed that a caller expects, so only `Mode::Overwrite` moves a timer.
     row.admit(replaced.first().map(Vec::as_slice), false)?;
     replaced.iter().for_each(|entry| times::remove(ctx, entry));
-    let seed = seed::of_entry(ctx, &row.key, u64::from_be_bytes(*time));
+    let seed = seed::of_entry(ctx, &row.key, u64::from_be_bytes(*time), crate::abi::Timing::Chosen);
     if collection.keyed {
         times::insert(ctx, &row.key, &seed);
     } else {

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{Code, Collection, timer};
-use crate::abi::Kind;
+use crate::abi::{Kind, Timing};
 use crate::context::Context;
 use crate::key::KeyType;
 use crate::map::Due;
@@ -90,22 +90,33 @@ impl Job {
         Collection { job: true, code: Code::Handler(self), ..timer }
     }
 
+    fn time_after(&self, time_ms: u64) -> Result<u64, Status> {
+        match self.times {
+            Times::Every(period_ms, offset_ms) => Ok(match time_ms.checked_sub(offset_ms) {
+                Some(since_ms) => (time_ms - since_ms % period_ms).saturating_add(period_ms),
+                None => offset_ms,
+            }),
+            Times::Computed(next) => next(time_ms),
+        }
+    }
+
     fn set_next(&self, ctx: &mut Context) -> Result<(), Status> {
         let now_ms = ctx.now_ms();
-        let next_ms = match self.times {
-            Times::Every(period_ms, offset_ms) => match now_ms.checked_sub(offset_ms) {
-                Some(since_ms) => (now_ms - since_ms % period_ms).saturating_add(period_ms),
-                None => offset_ms,
-            },
-            Times::Computed(next) => next(now_ms)?,
-        };
+        let next_ms = self.time_after(now_ms)?;
         if next_ms <= now_ms {
             return Err(Status::failed_precondition(format!(
                 "the job `{}` needs a next time after {now_ms} ms, and not {next_ms}",
                 self.name
             )));
         }
-        timer::set(ctx, self.name, next_ms, now_ms)
+        // Only effects need the timing, and a computed time can be costly.
+        let timing = match ctx.due_ms().filter(|_| crate::imports::situation().has_seeds) {
+            Some(due_ms) if due_ms < now_ms && self.time_after(due_ms)? < next_ms => {
+                Timing::AfterAGap
+            }
+            _ => Timing::Regular,
+        };
+        timer::store(ctx, self.name, next_ms, now_ms, timing)
     }
 }
 

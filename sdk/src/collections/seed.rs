@@ -8,7 +8,7 @@ use prost::bytes::Bytes;
 
 use super::activation::RECORD;
 use super::tasks::{self, TIME_BYTES};
-use crate::abi::Record;
+use crate::abi::{Record, Seed, Timing};
 use crate::context::View;
 use crate::status::Status;
 use crate::value::Value;
@@ -16,15 +16,16 @@ use crate::{imports, name};
 
 const SEED_BYTES: usize = 16;
 
-/// What tells apart the times to which a timer can be set. The next part of long work is set for
-/// now, which is another time after a restore, or for the time that was due, which can be now.
+/// What tells apart the times to which a timer's handler can set a timer. The next part of long work
+/// is set for now, which is another time after a restore, or for the time that was due, which can
+/// be now. A command or a response sets a timer once, so its time does not count.
 pub(super) fn occurrence(view: &View, time_ms: u64, now_ms: u64) -> u64 {
-    if time_ms == now_ms || Some(time_ms) == view.due_ms() { 0 } else { time_ms }
+    if view.due_ms().is_none_or(|due_ms| [now_ms, due_ms].contains(&time_ms)) { 0 } else { time_ms }
 }
 
 /// The value of the row `entry`, which is being set. Empty if the module can have no effects.
 #[inline(never)]
-pub(crate) fn of_entry(view: &View, entry: &[u8], occurrence: u64) -> Bytes {
+pub(crate) fn of_entry(view: &View, entry: &[u8], occurrence: u64, timing: Timing) -> Bytes {
     if !imports::situation().has_seeds {
         return Bytes::new();
     }
@@ -35,7 +36,7 @@ pub(crate) fn of_entry(view: &View, entry: &[u8], occurrence: u64) -> Bytes {
     let mut seed = imports::kept().unwrap_or_default();
     seed.iter_mut().zip(occurrence.to_le_bytes()).for_each(|(byte, other)| *byte ^= other);
     // As a message, so that a `Map` without values can still read the row.
-    seed.to_stored().into()
+    Seed { seed, timing: timing as i32 }.to_stored().into()
 }
 
 /// The seed of an entry that is set, or waits for a retry.

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{Code, Collection, expect_listed, seed, tasks, times};
-use crate::abi::Kind;
+use crate::abi::{Kind, Timing};
 use crate::context::{Context, View};
 use crate::key::KeyType;
 use crate::map::Due;
@@ -69,10 +69,12 @@ impl Clock {
     }
 
     /// The next time of the timer that is running, if it recurs.
-    pub(super) fn next_ms(self, view: &View) -> Option<u64> {
+    pub(super) fn next(self, view: &View) -> Option<(u64, Timing)> {
         let now_ms = self.now_ms(view);
-        let late_ms = now_ms.saturating_sub(view.due_ms()?).checked_rem(self.period_ms)?;
-        Some((now_ms - late_ms).saturating_add(self.period_ms))
+        let late_ms = now_ms.saturating_sub(view.due_ms()?);
+        let next_ms =
+            (now_ms - late_ms.checked_rem(self.period_ms)?).saturating_add(self.period_ms);
+        Some((next_ms, if late_ms < self.period_ms { Timing::Regular } else { Timing::AfterAGap }))
     }
 }
 
@@ -153,10 +155,21 @@ pub(super) fn time_of(view: &View, name: &str) -> Result<Option<u64>, Status> {
 
 /// Sets the timer with this name, but to no time before `now_ms`. With a time in the past, a handler
 /// that sets its timer again would always be the first.
-#[inline(never)]
 pub(super) fn set(ctx: &mut Context, name: &str, time_ms: u64, now_ms: u64) -> Result<(), Status> {
+    store(ctx, name, time_ms, now_ms, Timing::Chosen)
+}
+
+/// The same for a time of any origin.
+#[inline(never)]
+pub(super) fn store(
+    ctx: &mut Context,
+    name: &str,
+    time_ms: u64,
+    now_ms: u64,
+    timing: Timing,
+) -> Result<(), Status> {
     let entry = times::entry(name, &[], time_ms.max(now_ms));
-    let seed = seed::of_entry(ctx, &entry, seed::occurrence(ctx, time_ms, now_ms));
+    let seed = seed::of_entry(ctx, &entry, seed::occurrence(ctx, time_ms, now_ms), timing);
     cancel(ctx, name)?;
     ctx.put(&entry, &seed);
     Ok(())
@@ -176,8 +189,8 @@ pub(super) fn cancel(ctx: &mut Context, name: &str) -> Result<bool, Status> {
 
 impl Due for Timer {
     fn run(&self, ctx: &mut Context, _: &[u8]) -> Result<(), Status> {
-        if let Some(next_ms) = self.clock.next_ms(ctx) {
-            set(ctx, self.name, next_ms, self.clock.now_ms(ctx))?;
+        if let Some((next_ms, timing)) = self.clock.next(ctx) {
+            store(ctx, self.name, next_ms, self.clock.now_ms(ctx), timing)?;
         }
         with_frame(self.handler)(ctx)
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::timer::Clock;
 use super::{Code, Collection, expect_listed, pending, seed, tasks, times};
-use crate::abi::{Kind, Work};
+use crate::abi::{Kind, Timing, Work};
 use crate::context::{Context, View};
 use crate::key::{AsKey, Key};
 use crate::map::{Due, read_key};
@@ -90,7 +90,7 @@ impl<K: Key> Timers<K> {
         key: &Q,
         time_ms: u64,
     ) -> Result<(), Status> {
-        set(ctx, self.name, self.clock, &encoded(key), time_ms)
+        set(ctx, self.name, self.clock, &encoded(key), time_ms, Timing::Chosen)
     }
 
     /// Cancels the timer of a key, also one that waits for a retry. Returns whether it was set.
@@ -137,6 +137,7 @@ fn set(
     clock: Clock,
     key: &[u8],
     asked_ms: u64,
+    timing: Timing,
 ) -> Result<(), Status> {
     let now_ms = clock.now_ms(ctx);
     // A handler that sets the same time again would always be the first.
@@ -144,7 +145,7 @@ fn set(
     let time_ms = if repeats { asked_ms.max(now_ms) } else { asked_ms };
     let entry = times::entry(name, key, time_ms);
     tasks::check_entry(&entry)?;
-    let seed = seed::of_entry(ctx, &entry, seed::occurrence(ctx, asked_ms, now_ms));
+    let seed = seed::of_entry(ctx, &entry, seed::occurrence(ctx, asked_ms, now_ms), timing);
     cancel(ctx, name, key)?;
     times::insert(ctx, &entry, &seed);
     let is_first = tasks::first_row(ctx, name)?.is_some_and(|(first_ms, _)| first_ms == time_ms);
@@ -166,10 +167,10 @@ impl<K: Key> Due for Timers<K> {
         let (_, key): (u64, K) = read_key(entry, self.name.len() + 1)?;
         ctx.delete(&times::row_of(entry));
         // Of several times that a schedule has left, only the last one recurs.
-        if let Some(next_ms) = self.clock.next_ms(ctx)
+        if let Some((next_ms, timing)) = self.clock.next(ctx)
             && self.get(ctx, &key)?.is_none()
         {
-            self.set(ctx, &key, next_ms)?;
+            set(ctx, self.name, self.clock, &encoded(&key), next_ms, timing)?;
         }
         with_frame(self.handler)(ctx, key)
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Request, Response, Sent};
 use crate::status::Status;
 
-impl Request {
+impl<N> Request<Response, N> {
     /// Sets the body to `value`, as `application/json`. Fails with INTERNAL for a value that JSON
     /// cannot express, such as a map whose keys are tuples.
     pub fn json<T: Serialize + ?Sized>(self, value: &T) -> Result<Self, Status> {
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn text_of_users_stays_one_string() {
         let (mut host, value) = (Host::new(), json!({ "name": "\",\"ä\":\n" }));
-        host.change(|ctx| SHOP.post("").json(&value)?.send_and_forget(ctx)).unwrap();
+        host.change(|ctx| SHOP.post("").name("a").json(&value)?.send_and_forget(ctx)).unwrap();
         let sent = host.effects().remove(0);
         assert_eq!(sent.body, r#"{"name":"\",\"ä\":\n"}"#);
         assert_eq!(sent.headers, [("content-type".into(), "application/json".into())]);

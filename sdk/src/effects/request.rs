@@ -94,7 +94,7 @@ impl Target {
     /// Their handlers still run once. They get the answer to an attempt that was under way, or
     /// [`Unknown`](super::Outcome::Unknown). With [`is_outcome_certain`], the request never arrived.
     ///
-    /// Nothing happens if the effect has ended. Nor if it has no [named key](Request::key), and was
+    /// Nothing happens if the effect has ended. Nor if it has no [chosen key](Request::key), and was
     /// sent by a version that never calls `withdraw`. Traps where [`Request::send`] does.
     ///
     /// [`is_outcome_certain`]: crate::View::is_outcome_certain
@@ -107,24 +107,44 @@ impl Target {
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
         let (target, method, path) = (self.name.into(), method.into(), path.into());
         let effect = Effect { target, method, path, ..Effect::default() };
-        Request { effect, query: query.into(), key: None, answer: PhantomData }
+        Request { effect, query: query.into(), key: None, types: PhantomData }
     }
 }
 
 type SendKeyed = fn(Effect, &str) -> Result<String, Status>;
 
-/// A request to a [`Target`], with an answer of type `R`.
+/// A request to a [`Target`], with an answer of type `R`. It can be sent once `N` is [`Named`].
 #[derive(Debug, Clone)]
 #[must_use = "a request does nothing until it is sent"]
-pub struct Request<R = Response> {
+pub struct Request<R = Response, N = Unnamed> {
     effect: Effect,
     query: String,
-    /// With its import, so that a module which names no key runs on nodes that lack it.
+    /// With its import, so that a module which chooses no key does not contain it.
     key: Option<(String, SendKeyed)>,
-    answer: PhantomData<fn() -> R>,
+    types: PhantomData<fn() -> (R, N)>,
 }
 
-impl Request {
+/// Marks a [`Request`] that has neither a [name](Request::name) nor a [key](Request::key) yet.
+#[derive(Debug, Clone, Copy)]
+pub struct Unnamed;
+
+/// Marks a [`Request`] that has a [name](Request::name) or a [key](Request::key).
+#[derive(Debug, Clone, Copy)]
+pub struct Named;
+
+#[doc(hidden)]
+#[diagnostic::on_unimplemented(
+    message = "this effect has neither a name nor a key",
+    label = "add `.name(..)` before this call",
+    note = "the name says who or what the effect is for: `.name(&format!(\"pay-{{payee}}\"))`",
+    note = "its idempotency key is derived from the name, so that a restore cannot pay twice"
+)]
+pub trait HasName {}
+
+#[diagnostic::do_not_recommend]
+impl HasName for Named {}
+
+impl<N> Request<Response, N> {
     /// Appends one segment to the path, and encodes it. Sending fails if a server could read it as
     /// another path: if it is empty or only dots, or has `/`, `\`, `%XX` or a control character.
     pub fn segment(mut self, text: &str) -> Self {
@@ -166,7 +186,7 @@ impl Request {
     }
 }
 
-impl<R: Protocol> Request<R> {
+impl<R: Protocol, N> Request<R, N> {
     /// Sets a header, or metadata of gRPC. The value must be printable ASCII. `ABI.md` lists the
     /// reserved names, such as `host` and `authorization`.
     pub fn header(mut self, name: &'static str, value: &str) -> Self {
@@ -176,28 +196,54 @@ impl<R: Protocol> Request<R> {
         self
     }
 
-    /// Names the idempotency key, such as `renewal-17-3`, in place of a generated one. If any
-    /// command sends this request again after a restore, the target then recognizes it.
+    /// Names the effect by who or what it is for, such as `pay-ann`, in 1 to 1024 bytes. Use no
+    /// generated id or time: those differ if the code runs again after a restore.
+    ///
+    /// The idempotency key is derived from the name and from the client's call, the timer's run or
+    /// the earlier effect. So the name must be unique only within this run. It is not sent.
+    ///
+    /// ```compile_fail
+    /// # use balsa_sdk::{Context, effects::Target};
+    /// # fn pay(ctx: &mut Context) {
+    /// Target::new("bank").post("/payouts").send_and_forget(ctx);
+    /// # }
+    /// ```
+    pub fn name(mut self, name: &str) -> Request<R, Named> {
+        self.effect.name = name.into();
+        self.named()
+    }
+
+    /// Chooses the idempotency key, such as `renewal-17-3`, in place of a [name](Self::name). The
+    /// target then recognizes the request from whichever command sends it.
     ///
     /// It has 1 to 128 letters, digits or `-_:`, and begins with a letter or digit. The target gets
     /// it as it is, so it must differ from the keys of all other senders with the same account.
-    pub fn key(mut self, key: &str) -> Self {
+    pub fn key(mut self, key: &str) -> Request<R, Named> {
         self.key = Some((key.into(), imports::send_keyed));
-        self
+        self.named()
+    }
+
+    fn named(self) -> Request<R, Named> {
+        let Self { effect, query, key, .. } = self;
+        Request { effect, query, key, types: PhantomData }
     }
 
     /// Has the request sent if this command succeeds, and returns its `idempotency-key`. `handler`
     /// gets the outcome and `tag`, which is at most 16 KiB and is not sent.
     ///
-    /// Fails with INVALID_ARGUMENT for a bad path, header, key or size, and with INTERNAL if
-    /// `export!` lacks the handler. Traps in `init`, `migrate`, `configure` and a backfill. Nodes
-    /// refuse the whole command if the module may not use the target, or too many effects wait.
+    /// Fails with INVALID_ARGUMENT for a bad path, header, key or size, or for a name that this run
+    /// has used. Fails with INTERNAL if `export!` lacks the handler. Traps in `init`, `migrate`,
+    /// `configure` and a backfill. Nodes refuse the whole command if the module may not use the
+    /// target, or too many effects wait.
     pub fn send<Tag: Value>(
         mut self,
         ctx: &mut Context,
         handler: &Handler<Tag, R>,
         tag: &Tag,
-    ) -> Result<String, Status> {
+    ) -> Result<String, Status>
+    where
+        N: HasName,
+    {
         self.effect.handler = handler.listed_name()?.into();
         self.effect.tag = tag.to_stored().into();
         self.send_and_forget(ctx)
@@ -205,7 +251,10 @@ impl<R: Protocol> Request<R> {
 
     /// The same without a handler. The request is retried like any other. If it fails, only
     /// operators see that, and can send it again.
-    pub fn send_and_forget(self, _: &mut Context) -> Result<String, Status> {
+    pub fn send_and_forget(self, _: &mut Context) -> Result<String, Status>
+    where
+        N: HasName,
+    {
         let Self { mut effect, query, key, .. } = self;
         if !query.is_empty() {
             effect.path.push(if effect.path.contains('?') { '&' } else { '?' });
@@ -213,9 +262,14 @@ impl<R: Protocol> Request<R> {
         }
         match key {
             Some((key, send_keyed)) => send_keyed(effect, &key),
-            None => imports::send(effect),
+            None => send_named(effect),
         }
     }
+}
+
+pub(crate) fn send_named(effect: Effect) -> Result<String, Status> {
+    effect.check_name().map_err(Status::invalid_argument)?;
+    imports::send(effect)
 }
 
 fn add_field(fields: &mut String, name: &str, value: &str) {

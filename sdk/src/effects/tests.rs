@@ -30,12 +30,12 @@ const SURE: Handler<u64> = Handler::new("sure", |ctx, tag, _| {
 const EXPORTS: Exports =
     Exports::new("a", "1.0.0", &[]).handlers(crate::export_handlers!([HTTP, GRPC, SURE]));
 
-fn send<R: private::Protocol>(
+fn send<R: private::Protocol, N>(
     host: &mut Host,
-    request: Request<R>,
+    request: Request<R, N>,
     to: &Handler<u64, R>,
 ) -> Effect {
-    let key = host.change(|ctx| request.send(ctx, to, &7)).unwrap();
+    let key = host.change(|ctx| request.name("a").send(ctx, to, &7)).unwrap();
     host.effects().into_iter().find(|effect| effect.key == key).unwrap()
 }
 
@@ -43,9 +43,9 @@ fn seen(host: &mut Host) -> String {
     host.read(|ctx| SEEN.get_or_default(ctx, &7)).unwrap()
 }
 
-fn sent(request: Request) -> Result<Effect, Code> {
+fn sent<N>(request: Request<Response, N>) -> Result<Effect, Code> {
     let mut host = Host::new();
-    host.change(|ctx| request.send_and_forget(ctx)).map_err(|error| error.code())?;
+    host.change(|ctx| request.name("a").send_and_forget(ctx)).map_err(|error| error.code())?;
     Ok(host.effects().remove(0))
 }
 
@@ -57,6 +57,22 @@ fn text_of_users_is_encoded() {
     assert_eq!(effect.body, "b=%26%2B&c=");
     let [(name, value)] = &effect.headers[..] else { panic!("{effect:?}") };
     assert_eq!([name, value], ["content-type", "application/x-www-form-urlencoded"]);
+}
+
+#[test]
+fn a_name_is_unique_only_within_its_run_and_is_not_empty() {
+    let mut host = Host::new();
+    let mut send_all = |names: &[&str]| {
+        let send = |ctx: &mut crate::Context, name| SHOP.post("").name(name).send_and_forget(ctx);
+        let sent = host.change(|ctx| names.iter().try_for_each(|name| send(ctx, name).map(drop)));
+        sent.map_err(|error| error.code())
+    };
+    for names in [&["pay Zoë", "pay-bob"][..], &["pay-bob"]] {
+        assert_eq!(send_all(names), Ok(()));
+    }
+    for names in [&["pay-ann", "pay-bob", "pay-ann"][..], &[""], &[&"a".repeat(1025)]] {
+        assert_eq!(send_all(names), Err(Code::InvalidArgument), "{names:?}");
+    }
 }
 
 #[test]
@@ -124,8 +140,10 @@ fn grpc_has_typed_messages() {
 #[test]
 fn nothing_is_sent_for_an_unlisted_handler_even_if_its_name_is_listed() {
     for mut host in [Host::new(), Host::of(EXPORTS)] {
-        let error =
-            host.change(|ctx| Ok(SHOP.post("").send(ctx, &MIXED, &1))).unwrap().unwrap_err();
+        let error = host
+            .change(|ctx| Ok(SHOP.post("").name("a").send(ctx, &MIXED, &1)))
+            .unwrap()
+            .unwrap_err();
         assert!(error.message().starts_with("`grpc` is not in `handlers = [..]`"));
         assert_eq!(host.effects(), []);
     }

@@ -62,6 +62,7 @@ pub(crate) struct Call {
     pub(crate) sent: Vec<Vec<u8>>,
     /// What a live stream has kept, and the result of [`seen`].
     pub(crate) resumed: Option<(Vec<u8>, u64)>,
+    pub(crate) effect_names: std::collections::BTreeSet<String>,
     pub(crate) waits: Waits,
     pub(crate) undo: Undo,
     pub(crate) world: World,

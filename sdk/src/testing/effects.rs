@@ -54,7 +54,8 @@ impl Effect {
             self.clone();
         let headers =
             headers.into_iter().map(|(name, value)| abi::Header { name, value }).collect();
-        let effect = Some(abi::Effect { target, method, path, headers, body, handler, tag });
+        let name = String::new();
+        let effect = Some(abi::Effect { target, method, path, headers, body, handler, tag, name });
         let has_ended = answer.is_some();
         let Answer { response, reason, is_certain, .. } = answer.unwrap_or_default();
         abi::Sent { key, effect, is_withdrawn, has_ended, response, reason, is_certain, is_handled }
@@ -206,7 +207,10 @@ fn store(effect: abi::Effect, named: Option<&str>) -> Result<String, Status> {
         effect.check().map_err(Status::invalid_argument)?;
         let named = named.map(|key| abi::Effect::named_key(key.as_bytes()));
         let named = named.transpose().map_err(Status::invalid_argument)?;
-        let abi::Effect { target, method, path, headers, body, handler, tag } = effect;
+        let abi::Effect { target, method, path, headers, body, handler, tag, name } = effect;
+        if named.is_none() && !call.effect_names.insert(name) {
+            return Err(Status::invalid_argument(abi::Effect::NAME_IS_TAKEN));
+        }
         super::targets::warn_if_undeclared(&target);
         let headers = headers.into_iter().map(|header| (header.name, header.value)).collect();
         let (module, world) = (call.world.running().name().into(), &mut call.world);

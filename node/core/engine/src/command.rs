@@ -21,6 +21,9 @@ pub const APPLY_VERSION: u32 = 15;
 /// which a cluster upgrades node by node. Entries of older versions are only replayed.
 pub const OLDEST_APPLY_VERSION: u32 = 14;
 
+/// The first version that keeps the idempotency keys of clients for a day, and names effects.
+pub const KEPT_KEYS_VERSION: u32 = 15;
+
 /// Why a guest was stopped. Deterministic: replicated as this number; the text that goes with it is
 /// one node's.
 ///
@@ -127,16 +130,16 @@ pub enum Refusal {
     /// The method is a query.
     #[error("this method is a query; a query is not a command")]
     NotACommand = 2,
-    /// The idempotency key is older than the window: it may have been applied and forgotten.
+    /// The idempotency key is older than the horizon: it may have been applied and forgotten.
     #[error(
-        "the idempotency key is older than the window, so its command may have been applied; \
-         is the client's clock behind?"
+        "the cluster has forgotten keys as old as this idempotency key, so its command may have \
+         been applied; read the state before you send it with a new key"
     )]
     KeyForgotten = 3,
     /// The key was used with another request.
     #[error("the idempotency key was used before with another request")]
     KeyReused = 4,
-    /// The idempotency table is full of keys inside the window.
+    /// The responses inside the window fill their room.
     #[error("too many idempotency keys are remembered; retry later or without a key")]
     KeysFull = 5,
     /// The entry's reply does not fit what is left of the idempotency table.
@@ -253,8 +256,7 @@ pub enum Refusal {
     /// The room cannot hold the caller's opaque keys for the minimum.
     #[error(
         "this caller's idempotency keys fill the room for keys that are no UUIDv7, so the command \
-         was not run; use UUIDv7 keys, raise limits.opaque_keys_bytes, or shorten \
-         limits.opaque_keys_min_ms"
+         was not run; use UUIDv7 keys, enlarge the volumes, or shorten limits.idempotency_keep_ms"
     )]
     OpaqueKeysFull = 30,
     /// The key is unknown, and older than the last restore or recovery.

@@ -45,7 +45,7 @@ pub enum FailPoint {
     CalleeNotUndone,
     /// An import takes rows that were exported before a migration.
     UnmigratedImport,
-    /// The keys of a new module's effects depend on their position among all.
+    /// The key of a named effect depends on its position, and not on its name.
     KeyByPosition,
     /// The effects of a timer that runs again after a restore count as new.
     AgeFromRestore,
@@ -53,8 +53,12 @@ pub enum FailPoint {
     UncomparedIndex,
     /// A rehearsal runs no step of a migration.
     UnrehearsedMigration,
-    /// An opaque key runs again after the window.
+    /// A key runs again after the window.
     LateRetryRuns,
+    /// An evicted UUIDv7 looks as if it was never used.
+    StuckHorizon,
+    /// The key of a named effect depends on its request.
+    KeyByRequest,
     /// A UUIDv7 that a restore has lost runs again.
     LostKeyRuns,
     /// A command that runs again after a restore gives its effects new keys.

@@ -83,7 +83,8 @@ marks! {
     CallOverdue "overdue call refused",
     KeysEvicted "expired keys deleted",
     FingerprintEvicted "fingerprint of a key evicted",
-    LateRetryRefused "late retry of an opaque key refused",
+    ResponsesEvicted "old responses deleted",
+    LateRetryRefused "late retry refused",
     LostKeyRefused "key from before a restore refused",
     AnswerHeld "answer of an effect held",
 

@@ -28,7 +28,9 @@ pub use generated::balsa::{
 };
 pub use opaque::Opaque;
 #[cfg(feature = "grpc")]
-pub use reason::{DOMAIN, FIRST_SENT_HEADER, KEY_FORGOTTEN_HEADER, Reason, Retry};
+pub use reason::{
+    DOMAIN, FIRST_SENT_HEADER, KEY_FORGOTTEN_HEADER, Reason, Retry, SUCCEEDED_HEADER,
+};
 pub use stage::Stage;
 #[cfg(feature = "grpc")]
 pub use stream::Coalesced;

@@ -63,12 +63,11 @@ pub const RECENT_EDITS_MAX: usize = 256;
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 /// How far a UUIDv7 may be in the future, for clients with wrong clocks.
 pub const KEY_AHEAD_MAX_MS: u64 = 600_000;
-/// For how long a new cluster remembers an opaque idempotency key at least, as payment services do.
-pub const OPAQUE_KEYS_MIN_MS: u64 = 24 * 60 * 60 * 1000;
+/// For how long a retry gets the first response by default, as at payment services.
+pub const IDEMPOTENCY_KEEP_MS: u64 = 24 * 60 * 60 * 1000;
 /// A full gRPC method path.
 pub const METHOD_BYTES_MAX: usize = 512;
-/// A reply up to this size needs a row of the idempotency table and nothing else; above it the byte
-/// limit decides.
+/// A larger reply counts against the room for large replies.
 pub const SMALL_REPLY_BYTES: usize = 4 * 1024;
 /// A module's uncompressed wasm.
 pub const MODULE_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -268,16 +267,15 @@ replicated! {
     query_fuel: 200_000_000,
     /// Linear memory of one call, bytes.
     memory_bytes: 16 * 1024 * 1024,
-    /// How long a reply is kept for a retry, milliseconds of log time.
+    /// For how long errors are replayed, and no key or response is evicted.
     idempotency_window_ms: 120_000,
-    /// Idempotency rows kept at most.
+    /// So many small replies always fit into the window.
     idempotency_keys: 1_000_000,
-    /// A reply above [`SMALL_REPLY_BYTES`] is kept only while all rows stay below this.
+    /// The room for replies above [`SMALL_REPLY_BYTES`] in the window. The default can grow.
     idempotency_bytes: 512 * 1024 * 1024,
-    /// For how long an opaque key is remembered at least. 0: [`OPAQUE_KEYS_MIN_MS`], or the window in
-    /// a cluster that has begun before apply version 14.
-    opaque_keys_min_ms: 0,
-    /// The room for such keys in the state file: an eighth of the volume of `k8s/base`.
+    /// For how long a retry gets the first response. 0: [`IDEMPOTENCY_KEEP_MS`].
+    idempotency_keep_ms: 0,
+    /// The room for opaque keys: an eighth of the volume of `k8s/base`. The default can grow.
     opaque_keys_bytes: 1024 * 1024 * 1024,
     /// Fuel of one `balsa_init` or `balsa_migrate`: it stalls all commands while it runs.
     migrate_fuel: 2_000_000_000,

@@ -10,6 +10,8 @@ use tonic::Code;
 pub const FIRST_SENT_HEADER: &str = "balsa-first-sent-ms";
 /// Response metadata of [`Reason::KeyForgotten`], which is the same in all protocols.
 pub const KEY_FORGOTTEN_HEADER: &str = "balsa-key-forgotten";
+/// The same, only if the first attempt has succeeded.
+pub const SUCCEEDED_HEADER: &str = "balsa-succeeded";
 
 /// The domain of every [`Reason`].
 pub const DOMAIN: &str = "balsa";
@@ -109,10 +111,9 @@ reasons! {
     ///
     /// As for `OUTCOME_UNKNOWN`. Consider a longer timeout.
     Deadline = ("DEADLINE", DeadlineExceeded, SameKey),
-    /// The idempotency key is [older than the window](docs/start/guarantees.md#exactly-once), or
-    /// from before a restore. The command did not run now, but may have run earlier. With an opaque
-    /// key or in a client session, the metadata `outcome` is `succeeded` if only the response is
-    /// gone.
+    /// The cluster [no longer has](docs/start/guarantees.md#exactly-once) the idempotency key or
+    /// its response, or the key is from before a restore. The command did not run now, but may have
+    /// run earlier. The metadata `outcome` is `succeeded` if only the response is gone.
     ///
     /// After `succeeded`, do not send the command again. Otherwise read the state, and after a
     /// restore also the records of its effects' targets. Use a new key for a new command.
@@ -122,7 +123,7 @@ reasons! {
     ///
     /// Read the state if an earlier attempt is in doubt. Open a new client session.
     SequenceForgotten = ("SEQUENCE_FORGOTTEN", FailedPrecondition, Never),
-    /// The idempotency key was used with another request, or within the window by another caller.
+    /// The idempotency key was used with another request.
     ///
     /// Fix the client: one key for one request.
     KeyReused = ("KEY_REUSED", InvalidArgument, Never),
@@ -135,8 +136,7 @@ reasons! {
     /// for this caller's opaque keys, or for a client session; a
     /// [full disk](docs/reference/limits.md#a-full-disk) can be the cause. The command did not run.
     ///
-    /// Retry later, or raise `limits.idempotency_keys`. If the message names
-    /// `limits.opaque_keys_bytes`, send a UUIDv7, or
+    /// Retry later. If the message names keys that are no UUIDv7, send a UUIDv7, or
     /// [make room](docs/reference/alerts.md#balsaopaquekeysfull).
     KeysFull = ("KEYS_FULL", ResourceExhausted, Safe),
     /// There is no room to keep the response, or this retry would write although the first attempt

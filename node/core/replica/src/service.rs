@@ -42,8 +42,14 @@ pub struct Execute {
     pub metadata: String,
     /// As in a [`Call`](balsa_protocol::command::Call); empty: none.
     pub canonical_hash: Bytes,
-    /// As in a `Call` too. The replica sets it, unless the client tells when it first sent it.
+    /// As in a `Call` too. The replica sets it.
     pub received_ms: u64,
+    /// When the client first sent it, if the client says so; 0: not known.
+    pub first_sent_ms: u64,
+    /// Whether a node has made `key`, in order to forward the command.
+    pub has_key_of_node: bool,
+    /// Its [place](balsa_engine::state_machine::place_in_stream) in a stream; 0: none.
+    pub place: u64,
     /// When it was received, if it may have waited for a leader since then.
     pub waiting_since: Option<Instant>,
     /// When the client stops waiting. A command that was proposed is not cancelled by it.

@@ -118,19 +118,27 @@ fn apply_put(state: &mut ModuleState, index: u64, request: &PutRequest) -> Resul
 
 /// A state machine with this module of the store, and its directory.
 pub(crate) fn store(wasm: Bytes) -> Result<(StateMachine, TempDir)> {
+    store_of_version(APPLY_VERSION, wasm)
+}
+
+pub(crate) fn store_of_version(version: u32, wasm: Bytes) -> Result<(StateMachine, TempDir)> {
     let directory = tempfile::tempdir()?;
     let mut machine = StateMachine::open(Engine::new(1)?, Options::new(directory.path()))?;
-    activate(&mut machine, embedded::NAME, wasm)?;
+    activate_at(version, &mut machine, embedded::NAME, wasm)?;
     Ok((machine, directory))
 }
 
 pub(crate) fn activate(machine: &mut StateMachine, module: &str, wasm: Bytes) -> Result<()> {
+    activate_at(APPLY_VERSION, machine, module, wasm)
+}
+
+fn activate_at(version: u32, machine: &mut StateMachine, module: &str, wasm: Bytes) -> Result<()> {
     let (hash, name) = (ModuleHash::of(&wasm), module.into());
     let activate = pb::Activate { name, hash: hash.0.to_vec().into(), ..pb::Activate::default() };
     let kinds = upload_parts(hash, wasm).map(Kind::Upload).chain([Kind::Activate(activate)]);
     // One by one, because a batch ends early when a checkpoint is due.
-    for entry in (machine.progress().index() + 1..).zip(kinds).map(entry) {
-        machine.apply(&[entry], &mut |_, _| ())?;
+    for (index, kind) in (machine.progress().index() + 1..).zip(kinds) {
+        machine.apply(&[entry_of_version(version, index, START_MS, kind)], &mut |_, _| ())?;
     }
     ensure!(machine.reader().registry().get(module).is_some(), "the module was refused");
     Ok(())
@@ -161,8 +169,12 @@ fn entry((index, kind): (u64, Kind)) -> Entry {
 }
 
 pub(crate) fn entry_at(index: u64, time_ms: u64, kind: Kind) -> Entry {
+    entry_of_version(APPLY_VERSION, index, time_ms, kind)
+}
+
+pub(crate) fn entry_of_version(apply_version: u32, index: u64, time_ms: u64, kind: Kind) -> Entry {
     let command = pb::Command {
-        apply_version: APPLY_VERSION,
+        apply_version,
         time_ms,
         random: vec![0; 32].into(),
         kind: Some(kind),

@@ -14,6 +14,7 @@ mod figures;
 mod fill;
 mod fuzz;
 mod http;
+mod keys;
 mod live;
 mod load;
 mod pages;
@@ -71,6 +72,8 @@ enum Command {
     Failover(target::Target),
     /// Apply puts in this process, with the module and with native code
     Apply,
+    /// Apply puts with idempotency keys in this process, at this apply version and the previous one
+    Keys(keys::Args),
     /// Search for bugs of a module, and apply the same entries with the engine alone
     Fuzz(fuzz::Args),
 }
@@ -93,6 +96,7 @@ async fn main() -> Result<()> {
         Command::Calls { relay } => calls::run(&relay)?,
         Command::Failover(target) => failover::run(&target).await?,
         Command::Apply => apply::run()?,
+        Command::Keys(args) => keys::run(&args)?,
         Command::Fuzz(args) => fuzz::run(&args)?,
     };
     println!("{figures}");

@@ -130,8 +130,8 @@ impl Cluster {
             format!("[[rate]]\nname = \"all\"\nmodule = \"books\"\ncommands_per_second = {rate}\n")
         });
         let window_ms = self.scenario.key_window.as_millis();
-        let minimum = |time: Duration| format!("opaque_keys_min_ms = {}", time.as_millis());
-        let minimum = self.scenario.opaque_keys_min.map_or(String::new(), minimum);
+        let keep = |time: Duration| format!("idempotency_keep_ms = {}", time.as_millis());
+        let keep = self.scenario.keys_kept.map_or(String::new(), keep);
         let peer_addrs: Vec<_> = (0..NODES_MAX).map(|it| moves::address(it, PEER_PORT)).collect();
         let client_threads = [2, 0][node % 2];
         let toml = format!(
@@ -152,7 +152,7 @@ path = "books-{version}.wasm"
 skip_trial = {skip_trial}
 {etcd}{shop}{rate}[limits]
 idempotency_window_ms = {window_ms}
-{minimum}
+{keep}
 [archive]
 {archive}
 [storage]

@@ -47,7 +47,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-const BUGS: [(&str, FailPoint); 22] = [
+const BUGS: [(&str, FailPoint); 24] = [
     ("stale-read", FailPoint::StaleRead),
     ("no-step-down", FailPoint::NoStepDown),
     ("hung-leader", FailPoint::HungLeader),
@@ -67,6 +67,8 @@ const BUGS: [(&str, FailPoint); 22] = [
     ("effect-of-failure", FailPoint::EffectOfFailure),
     ("callee-not-undone", FailPoint::CalleeNotUndone),
     ("late-retry-runs", FailPoint::LateRetryRuns),
+    ("stuck-horizon", FailPoint::StuckHorizon),
+    ("key-by-request", FailPoint::KeyByRequest),
     ("lost-key-runs", FailPoint::LostKeyRuns),
     ("random-effect-key", FailPoint::RandomEffectKey),
     ("overdue-effect-sent", FailPoint::OverdueEffectSent),

@@ -41,8 +41,8 @@ pub(crate) struct Scenario {
     pub(crate) reply_max: u64,
     /// `limits.idempotency_window_ms`
     pub(crate) key_window: Duration,
-    /// `limits.opaque_keys_min_ms`, unless it has its default.
-    pub(crate) opaque_keys_min: Option<Duration>,
+    /// `limits.idempotency_keep_ms`, unless it has its default.
+    pub(crate) keys_kept: Option<Duration>,
     /// `commands_per_second` of a `[[rate]]` for the books, during the storm.
     pub(crate) rate: Option<u32>,
 
@@ -110,7 +110,7 @@ impl Scenario {
             has_scraps: dice.random_bool(0.4),
             reply_max: pick(dice, &[2000, 120_000]),
             key_window: pick(dice, &[KEY_WINDOW, Duration::from_secs(4)]),
-            opaque_keys_min: None,
+            keys_kept: None,
             rate: None,
         };
         if has_effects {
@@ -157,7 +157,7 @@ impl Scenario {
             has_scraps: false,
             reply_max: 0,
             key_window: KEY_WINDOW,
-            opaque_keys_min: None,
+            keys_kept: None,
             rate: None,
             delay: 200,
             sync: 1000,

@@ -18,7 +18,7 @@ const GROUPS: &[Group] = &[
         &["serve", "config", "status", "health", "member", "effects", "check", "bench"],
     ),
     ("Security commands", &["close", "cert", "token", "user", "audit"]),
-    ("Backup and data commands", &["backup", "restore", "export", "import"]),
+    ("Backup and data commands", &["backup", "restore", "export", "import", "drop-responses"]),
     ("Emergency commands", &["recover", "begin-anew", "skip-entry"]),
     ("Shell commands", &["completions", "man-pages"]),
 ];

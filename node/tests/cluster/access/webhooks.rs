@@ -147,6 +147,14 @@ async fn confirms_payments(booking: Vec<u8>) {
             let svix = new.replace("webhook-", "Svix-");
             deliver(node, &format!("webhook-id: unsigned\n{svix}"), &body, 200).await;
             deliver(node, &svix.replace("msg_1", "msg_2"), &body, 401).await;
+
+            // A delivery that is known to have succeeded needs no stored response.
+            let with_key = format!("idempotency-key: msg_1\n{new}");
+            assert!(deliver(node, &with_key, &body, 200).await.contains("ignored"));
+            let socket = node.socket().display().to_string();
+            let drop = ["drop-responses", "--yes", "--socket", &socket];
+            balsa(shop.cluster.dir(), &drop).await.ends(0);
+            assert!(deliver(node, &with_key, &body, 200).await.ends_with("{}"));
         }
 
         assert!(deliver(node, &new, body.trim(), 401).await.contains("no signature matches"));

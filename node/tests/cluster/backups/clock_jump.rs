@@ -39,7 +39,6 @@ async fn a_restore_undoes_a_jump_of_log_time_and_lets_no_old_key_run() {
     let setup = Setup { replicas: 1, clocks: true, security, limits, ..Setup::default() };
     let mut cluster = Cluster::start(setup).await;
     let forgotten = put("forgotten", key_at(now() - 2 * HOUR));
-    assert_forgotten(&cluster, &forgotten).await;
     await_archive(&cluster).await;
     shell(&cluster, "balsa put ticket valid --ttl 30d").await.ends(0);
     let kept = [put("timed", key_at(now())), put("opaque", "order-17".into())];

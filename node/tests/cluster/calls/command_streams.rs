@@ -97,9 +97,7 @@ async fn work(client: Client, number: usize, progress: Arc<Progress>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_of_commands_is_applied_in_order_and_completed_by_a_repetition() {
-    // A slow machine may take longer than two minutes for a stream.
-    let limits = "idempotency_window_ms = 600000";
-    let setup = Setup { limits, ..Setup::default() };
+    let setup = Setup::default();
     let mut cluster = Cluster::start(setup).await;
     let (options, progress) = (cluster.options(), Arc::new(Progress::default()));
     let clients: Vec<_> = (0..CLIENTS)

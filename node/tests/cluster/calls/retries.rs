@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use balsa_client::{Client, Error, RawCodec, Read, Reply};
-use balsa_engine::command::APPLY_VERSION;
 use balsa_engine::state_machine::key_in_stream;
 use tonic::Request;
 use tonic::client::Grpc;
@@ -72,70 +71,37 @@ async fn a_command_is_applied_once_per_key_after_any_leader_change_or_restart() 
 }
 
 #[tokio::test]
-async fn a_command_with_an_expired_key_is_refused() {
-    let limits = "idempotency_window_ms = 5000";
-    let cluster =
-        Cluster::start(Setup { hostile: true, replicas: 1, limits, ..Setup::default() }).await;
+async fn a_queued_key_runs_and_keeps_its_response_until_an_operator_drops_it() {
+    let cluster = Cluster::start(Setup { hostile: true, ..Setup::default() }).await;
     let client = cluster.client();
-    assert_eq!(
-        refusal(client.call(&add(&old_key(Duration::from_secs(600)), 1)).await),
-        "KEY_FORGOTTEN"
-    );
-    assert_total(&client, 0).await;
-    // A key from the future would be stored for too long.
-    assert_eq!(
-        refusal(client.call(&add(&key_at(now() + Duration::from_secs(900)), 1)).await),
-        "KEY_INVALID"
-    );
-    assert_total(&client, 0).await;
-
-    // The command of a stored key is replayed until the key expires, and refused from then on.
-    let key = Uuid::now_v7().to_string();
-    client.call(&add(&key, 7)).await.unwrap();
-    until("the key is forgotten", async || match client.call(&add(&key, 7)).await {
-        Ok(reply) => {
-            assert!(reply.replayed);
-            None
-        }
-        refused => {
-            assert_eq!(refusal(refused), "KEY_FORGOTTEN");
-            Some(())
-        }
-    })
-    .await;
-    assert_total(&client, 7).await;
-    cluster.assert_same_state().await;
-}
-
-#[tokio::test]
-async fn a_uuid_in_quotes_never_runs_twice() {
-    let limits = "idempotency_window_ms = 2000";
-    let cluster =
-        Cluster::start(Setup { hostile: true, replicas: 1, limits, ..Setup::default() }).await;
-    until("the newest version is in use", async || {
-        (cluster.status().await.apply_version == APPLY_VERSION).then_some(())
-    })
-    .await;
-    let (client, seconds) = (cluster.client(), Duration::from_secs);
-    let quoted = |time| format!("\"{}\"", key_at(time));
-    let old = quoted(now() - seconds(600));
-    for (key, why) in [
-        (&old, "KEY_FORGOTTEN"),
-        (&key_in_stream(&old, 12), "KEY_FORGOTTEN"),
-        (&quoted(now() + seconds(900)), "KEY_INVALID"),
-    ] {
-        assert_eq!(refusal(client.call(&add(key, 1)).await), why, "{key}");
+    let queued = old_key(Duration::from_secs(23 * 3600));
+    let quoted = format!("\"{queued}\"");
+    let keys = [key_in_stream(&quoted, 12), quoted, queued, "order-17".into()];
+    for key in &keys {
+        let first = client.call(&add(key, 1)).await.unwrap();
+        assert_replayed(&client, key, 1, &first).await;
     }
-    client.call(&add(&format!("{old}/opaque"), 1)).await.unwrap();
+    // A key from the future would be stored for too long.
+    let ahead = key_at(now() + Duration::from_secs(900));
+    for key in [format!("\"{ahead}\""), ahead] {
+        assert_eq!(refusal(client.call(&add(&key, 1)).await), "KEY_INVALID");
+    }
 
-    // The client's clock is ahead, so its key outlasts a window from now.
-    let call = add(&quoted(now() + seconds(5)), 7);
-    client.call(&call).await.unwrap();
-    let late = until("it is not replayed", async || {
-        Some(client.call(&call).await).filter(|it| !it.as_ref().is_ok_and(|reply| reply.replayed))
-    });
-    assert_eq!(refusal(late.await), "KEY_FORGOTTEN");
-    assert_total(&client, 8).await;
+    cluster.balsa(&["drop-responses"]).await.ends(2);
+    cluster.balsa(&["drop-responses", "--yes"]).await.ends(0);
+    for key in &keys {
+        let late = client.call(&add(key, 1)).await;
+        assert!(matches!(&late, Err(Error::Refused(it)) if it.has_succeeded), "{late:?}");
+    }
+    assert_total(&client, 4).await;
+    assert!(cluster.balsa(&["audit"]).await.ends(0).contains("drop_responses"));
+    cluster.assert_same_state().await;
+
+    let node = &cluster.nodes[0];
+    let free = node.metric("balsa_filesystem_available_bytes").await.unwrap();
+    let has_grown =
+        async || node.metric("balsa_sessions_limit_bytes").await.filter(|it| *it > free / 8);
+    until("the room follows the disks", has_grown).await;
 }
 
 /// Like a client that does not know idempotency keys.
@@ -147,14 +113,8 @@ async fn add_one_without_a_key(node: &Node) {
 
 #[tokio::test]
 async fn a_command_without_a_key_gets_one_only_when_it_is_forwarded() {
-    let limits = "idempotency_keys = 1000";
-    let cluster = Cluster::start(Setup {
-        hostile: true,
-        raft: Some(SLOW_ELECTIONS),
-        limits,
-        ..Setup::default()
-    })
-    .await;
+    let (raft, limits) = (Some(SLOW_ELECTIONS), "idempotency_keys = 1000");
+    let cluster = Cluster::start(Setup { hostile: true, raft, limits, ..Setup::default() }).await;
     let (leader, follower) =
         (&cluster.nodes[cluster.leader().await], &cluster.nodes[cluster.follower().await]);
     add_one_without_a_key(leader).await;
@@ -168,23 +128,14 @@ async fn a_command_without_a_key_gets_one_only_when_it_is_forwarded() {
     until("the follower's key is remembered", async || (remembered().await == 1).then_some(()))
         .await;
 
+    // Without room for the follower's keys, commands still run, and so do those of clients' keys.
+    for _ in 0..10 {
+        futures::future::join_all((0..100).map(|_| add_one_without_a_key(follower))).await;
+    }
     let client = leader.client();
-    let fill = async |count: u32| {
-        let add_one =
-            |_| async { client.call(&add(&Uuid::now_v7().to_string(), 1)).await.unwrap() };
-        futures::future::join_all((0..count).map(add_one)).await;
-    };
-    fill(899).await;
-    let has_applied = async || follower.metric("balsa_sessions").await.filter(|keys| *keys == 900);
-    until("the follower has applied them", has_applied).await;
-    add_one_without_a_key(follower).await;
-    assert_eq!(remembered().await, 900, "the last places are for keys that clients send");
-    fill(100).await;
-    let impatient = leader.client_within(Duration::from_millis(500));
-    let refused = impatient.call(&add(&Uuid::now_v7().to_string(), 1)).await.unwrap_err();
-    assert!(format!("{refused:?}").contains("KEYS_FULL"), "{refused:?}");
-    add_one_without_a_key(follower).await;
+    client.call(&add(&Uuid::now_v7().to_string(), 1)).await.unwrap();
     assert_total(&client, 1003).await;
+    assert!(remembered().await < 1000, "the last places are for sequences");
 }
 
 #[tokio::test]
@@ -257,15 +208,4 @@ async fn duplicates_in_flight_are_applied_once(cluster: &mut Cluster, mut sent: 
         assert_total(&cluster.client(), sent).await;
     }
     cluster.assert_same_state().await;
-}
-
-#[tokio::test]
-async fn the_old_default_for_keys_holds_where_it_is_set() {
-    let setup = |limits| Setup { replicas: 1, limits, ..Setup::default() };
-    let cluster = Cluster::start(setup("")).await;
-    for (limits, max) in [("", 10_000_000), ("idempotency_keys = 1000000", 1_000_000)].repeat(2) {
-        cluster.configure(setup(limits));
-        let limit = async || cluster.nodes[0].metric("balsa_sessions_limit").await;
-        until("the limit is in force", async || limit().await.filter(|it| *it == max)).await;
-    }
 }

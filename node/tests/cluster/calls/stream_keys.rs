@@ -18,9 +18,7 @@ async fn with_quota() -> Cluster {
     let wasm = Path::new(env!("CARGO_MANIFEST_DIR")).join("../k8s/base/kvstore.wasm");
     let module =
         format!("[[module]]\nname = \"kvstore-wasm\"\npath = {wasm:?}\nmax_bytes = \"1 MiB\"\n");
-    // A slow machine may take longer than two minutes for a stream.
-    let limits = format!("idempotency_window_ms = 600000\n{module}");
-    Cluster::stopped(Setup { limits: &limits, ..Setup::default() }).await
+    Cluster::stopped(Setup { limits: &module, ..Setup::default() }).await
 }
 
 fn put(key: &str, value: Vec<u8>) -> Bytes {

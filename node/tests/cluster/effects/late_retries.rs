@@ -38,16 +38,14 @@ async fn gets(target: &Target, requests: usize) -> Vec<String> {
 #[tokio::test]
 async fn an_opaque_key_runs_once_and_a_full_room_is_forecast_and_explained() {
     let provider = Target::start(|_| Act::answer(200, "")).await;
-    let limits = "idempotency_window_ms = 2000\nopaque_keys_bytes = '64 KiB'";
+    let limits = "opaque_keys_bytes = '64 KiB'";
     let cluster = start(Setup { replicas: 1, limits, ..Setup::default() }, &provider).await;
     let node = &cluster.nodes[0];
     assert!(node.tells("/metrics").await.contains("balsa_opaque_keys_min_seconds 86400.0\n"));
 
     pay(&cluster, "order-17").await.unwrap();
-    let late = until("the response is gone", async || {
-        Some(pay(&cluster, "order-17").await).filter(|it| !it.as_ref().is_ok_and(|it| it.replayed))
-    });
-    assert_refused(late.await, "KEY_FORGOTTEN", "has succeeded");
+    cluster.balsa(&["drop-responses", "--yes"]).await.ends(0);
+    assert_refused(pay(&cluster, "order-17").await, "KEY_FORGOTTEN", "has succeeded");
     assert_eq!(gets(&provider, 1).await.len(), 1);
 
     for paid in 1..=1000 {
@@ -61,10 +59,7 @@ async fn an_opaque_key_runs_once_and_a_full_room_is_forecast_and_explained() {
     let impatient = node.client_within(Duration::from_secs(2));
     until("new keys are rejected", async || {
         let refused = impatient.call(&payment(&rand::random::<u64>().to_string())).await.err()?;
-        refused
-            .to_string()
-            .contains("use UUIDv7 keys, raise limits.opaque_keys_bytes")
-            .then_some(())
+        refused.to_string().contains("use UUIDv7 keys, enlarge the volumes").then_some(())
     })
     .await;
     pay(&cluster, &Uuid::now_v7().to_string()).await.unwrap();

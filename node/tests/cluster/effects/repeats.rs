@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use balsa_client::{Call, Kind};
 use balsa_engine::testing::courier::{self, Answer, Effect, effect};
 use balsa_sdk::abi::Header;
 use prost::Message;
@@ -78,11 +77,10 @@ async fn link(address: String, is_mended: Arc<AtomicBool>) -> String {
 }
 
 #[tokio::test]
-async fn another_cluster_that_has_forgotten_the_key_does_not_apply_an_effect_again() {
+async fn another_cluster_that_has_lost_the_response_does_not_apply_an_effect_again() {
     // Each command that the far cluster applies leaves an effect there.
     let mail = Target::start(|_| Act::Hang).await;
-    let limits = "idempotency_window_ms = 8000";
-    let far = start(Setup { limits, ..alone() }, mail.url(), "", None).await;
+    let far = start(alone(), mail.url(), "", None).await;
     let is_mended = Arc::new(AtomicBool::new(false));
     let url = link(far.nodes[0].address(), is_mended.clone()).await;
     let near = start(alone(), &url, "", Some(&far)).await;
@@ -91,18 +89,20 @@ async fn another_cluster_that_has_forgotten_the_key_does_not_apply_an_effect_aga
     let headers = vec![Header { name: "content-type".into(), value: "application/proto".into() }];
     let grpc = Effect { method: "GRPC".into(), ..call.clone() };
     let keys = [send(&near, grpc.clone()).await, send(&near, Effect { headers, ..call }).await];
-    gets(&mail, 2).await;
+    send(&near, Effect { handler: String::new(), ..grpc.clone() }).await;
+    gets(&mail, 3).await;
     near.balsa(&["effects", "pause"]).await.ends(0);
-    let kind = Kind::Command { key: "later".into() };
-    let later = Call { path: grpc.path.clone(), request: grpc.body.clone(), kind };
-    far.client().call(&later).await.unwrap();
-    until("a later response is forgotten", async || far.client().call(&later).await.err()).await;
+    far.balsa(&["drop-responses", "--yes"]).await.ends(0);
     is_mended.store(true, Ordering::Relaxed);
     near.balsa(&["effects", "resume"]).await.ends(0);
     for key in &keys {
         let told = outcome(&near, key).await;
         assert!(told.reason.contains("KEY_FORGOTTEN") && !told.is_certain, "{told:?}");
     }
+    // Without a handler, the news of the success is enough.
+    let left = async || Some(near.status().await.targets.remove(0)).filter(|it| it.waiting == 0);
+    let left = until("no effect waits", left).await;
+    assert_eq!((left.failed, left.unknown), (2, 2));
     assert_eq!(far.status().await.targets[0].waiting, 3);
     let told = outcome(&near, &send(&near, grpc).await).await;
     assert_eq!((told.response.unwrap().status, told.is_certain), (0, true));
@@ -122,7 +122,7 @@ async fn another_cluster_refuses_an_effect_whose_key_it_does_not_get() {
 }
 
 #[tokio::test]
-async fn what_may_have_arrived_is_not_repeated_after_a_crash_or_by_an_operator() {
+async fn what_may_have_arrived_is_not_repeated_after_a_crash_or_without_a_confirmation() {
     // No second attempt would end within this lifetime.
     for (name, value) in [("at_most_once", "true"), ("key_lifetime_ms", "600001")] {
         let mail = Target::start(|_| Act::answer(404, "")).await;
@@ -131,19 +131,25 @@ async fn what_may_have_arrived_is_not_repeated_after_a_crash_or_by_an_operator()
         let refused = send(&cluster, effect("t", "")).await;
         lists(&cluster, "failed", "status 404").await;
         mail.script(|_| Act::Close);
-        // The first retry follows a refusal, and the second a lost answer.
-        for reason in [format!("({name}): "), format!("({name})")] {
-            cluster.balsa(&["effects", "retry", &refused]).await.ends(0);
-            lists(&cluster, "failed", &reason).await;
-            assert_eq!(mail.received().len(), 2);
-        }
+        // The first retry follows a refusal, and the later ones a lost answer.
+        cluster.balsa(&["effects", "retry", &refused]).await.ends(0);
+        lists(&cluster, "failed", &format!("({name}): ")).await;
+        cluster.balsa(&["effects", "retry", "--state", "failed", "--yes"]).await.ends(0);
+        lists(&cluster, "failed", &format!("({name})")).await;
+        let unconfirmed = cluster.balsa(&["effects", "retry", &refused]).await;
+        assert!(unconfirmed.code == 5 && unconfirmed.err.contains("--yes"), "{unconfirmed:?}");
+        assert_eq!(mail.received().len(), 2);
+
+        mail.script(|_| Act::answer(200, ""));
+        cluster.balsa(&["effects", "retry", &refused, "--yes"]).await.ends(0);
+        gets(&mail, 3).await;
         mail.script(|_| Act::Hang);
         let key = send(&cluster, effect("t", "store")).await;
-        gets(&mail, 3).await;
+        gets(&mail, 4).await;
         crash(&mut cluster).await;
         let told = outcome(&cluster, &key).await;
         assert!(told.reason.contains(name) && !told.is_certain, "{told:?}");
-        assert_eq!(mail.received().len(), 3);
+        assert_eq!(mail.received().len(), 4);
     }
 }
 

@@ -38,7 +38,8 @@ pub(super) fn path(method: &str) -> String {
     format!("/club.v1.Club/{method}")
 }
 
-/// As a language: Rust without loops over an index, which need apply version 12.
+/// As a language: Rust without loops over an index, which need apply version 12, and without names
+/// for effects.
 pub(super) const FOR_HELD: &str = "held";
 
 /// The modules of versions 1 to 3 in `rust` or `ts`. Tests share them, until `balsa` or a source changes.
@@ -54,6 +55,11 @@ pub(super) fn order_lines(language: &str) -> [Vec<u8>; 2] {
 /// The four versions of a third one, whose values and keys change without a pause.
 pub(super) fn shop(language: &str) -> [Vec<u8>; 4] {
     built("shop", language)
+}
+
+/// A fourth one, which only sends effects.
+pub(super) fn payouts() -> [Vec<u8>; 1] {
+    built("payouts", "rust")
 }
 
 /// The versions of the sources called `name`. All have one project, so cargo compiles one SDK.

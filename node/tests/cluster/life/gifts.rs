@@ -5,14 +5,13 @@ use std::collections::BTreeSet;
 use balsa_engine::command::Refusal;
 use balsa_host::{Call, Called, Host, Outcome};
 use balsa_protocol::command::{Effect, EffectState};
+use balsa_protocol::limits::IDEMPOTENCY_KEEP_MS;
 use uuid::Builder;
 
 use super::club::Member;
 use super::model::{Club, GIFT_KEY_LIFETIME_MS, HOUR_MS};
 use super::world::{StepResult, call_of};
 
-/// The default of `limits.idempotency_window_ms`. An outage can prolong it.
-const WINDOW_MS: u64 = 120_000;
 /// A lost command with an opaque key is safe to retry only while the provider knows its charge.
 const LOST_RETRY_MAX_MS: u64 = GIFT_KEY_LIFETIME_MS / 2;
 
@@ -115,21 +114,27 @@ impl Gift {
     /// Retries a command that the club has. Returns the event.
     fn retry_known(&self, host: &mut Host, ran_ms: u64) -> StepResult<Option<&'static str>> {
         let (refusal, events) = match self.has_time {
-            true => {
-                (Refusal::KeyForgotten, ["UUIDv7 refused after hours", "UUIDv7 refused after days"])
-            }
+            true => (
+                Refusal::KeyForgotten,
+                ["UUIDv7 replayed after hours", "UUIDv7 replayed after days"],
+            ),
             false => (
                 Refusal::ResponseForgotten,
-                ["opaque key refused after hours", "opaque key refused after days"],
+                ["opaque key replayed after hours", "opaque key replayed after days"],
             ),
         };
 
         let (Called { outcome, replayed, .. }, age_ms) = (self.send(host), host.now_ms() - ran_ms);
+        let is_days = age_ms > IDEMPOTENCY_KEEP_MS;
         match outcome {
+            Outcome::Ok(_) if replayed && age_ms > HOUR_MS => {
+                Ok(Some(events[usize::from(is_days)]))
+            }
             Outcome::Ok(_) if replayed => Ok(Some("retry replayed")),
-            Outcome::Refused(why) if why == refusal && age_ms > WINDOW_MS => {
-                let is_days = age_ms > GIFT_KEY_LIFETIME_MS;
-                Ok((age_ms > HOUR_MS).then_some(events[usize::from(is_days)]))
+            Outcome::Refused(why)
+                if is_days && [refusal, Refusal::ResponseForgotten].contains(&why) =>
+            {
+                Ok(None)
             }
             other => Err(format!("a retry is not recognized: {} has {other:?}", self.key)),
         }
@@ -137,7 +142,7 @@ impl Gift {
 
     /// Retries a command with a UUIDv7 that a restore has lost. Returns the event.
     fn retry_lost(&self, host: &mut Host) -> StepResult<Option<&'static str>> {
-        let is_late = host.now_ms() > self.first_ms + WINDOW_MS;
+        let is_late = host.now_ms() > self.first_ms + IDEMPOTENCY_KEEP_MS;
         match self.send(host).outcome {
             Outcome::Refused(Refusal::KeyLost) => Ok(Some("lost UUIDv7 refused")),
             Outcome::Refused(Refusal::KeyForgotten) if is_late => Ok(None),

@@ -14,6 +14,7 @@ mod nodes;
 mod old_data;
 mod old_keys;
 mod online;
+mod payouts;
 mod repeats;
 mod spared;
 mod steps;
@@ -69,10 +70,10 @@ const RARE: [&str; 25] = [
     "lower counter",
     "counter raised by rows",
     "retry replayed",
-    "opaque key refused after hours",
-    "opaque key refused after days",
-    "UUIDv7 refused after hours",
-    "UUIDv7 refused after days",
+    "opaque key replayed after hours",
+    "opaque key replayed after days",
+    "UUIDv7 replayed after hours",
+    "UUIDv7 replayed after days",
     "lost UUIDv7 refused",
     "lost opaque key runs again",
     "gift sent again after hours",

@@ -1,5 +1,5 @@
-//! A module from before apply version 12 makes its idempotency keys from positions. After a
-//! restore, a target may therefore not recognize what the module's overdue timers send.
+//! A module from before SDK 0.7.0 gives its effects no names. After a restore, a target may
+//! therefore not recognize what the module's overdue timers send.
 
 use std::collections::BTreeSet;
 

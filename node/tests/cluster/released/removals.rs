@@ -6,7 +6,8 @@ use std::process::Command;
 use super::{Release, Surface, root};
 
 /// Each is written as the release's docs write it. Empty the list when a release is added.
-const REMOVED: &[&str] = &["ModuleSchema.edition"];
+const REMOVED: &[&str] =
+    &["ModuleSchema.edition", "Limits.opaque_keys_min_ms", "balsa_sessions_limit"];
 
 /// Whether `text` has `name`, other than as a part of a longer name.
 fn mentions(text: &str, name: &str) -> bool {

@@ -56,6 +56,7 @@ async fn effects_of_old_timers_keep_their_keys_over_a_restore_and_share_none() {
     let old = build().await;
     balsa(&project, &["module", "upgrade"]).await.ends(0);
     edit("src/lib.rs", "RENEWALS];", UNSET);
+    edit("src/lib.rs", ".send_and_forget", ".name(\"renewal\").send_and_forget");
     let new = build().await;
 
     on_a_wasm_thread(move || {

@@ -231,7 +231,7 @@ mod long {
         assert_eq!(history["more"], false);
         assert!(shell(&cluster, quoted("balsa effects list")).await.ends(0).contains(&letter));
         shell(&cluster, &quoted("balsa effects drop KEY").replace("KEY", &letter)).await.ends(0);
-        cluster.give_all(Setup { limits: "idempotency_window_ms = 10000", ..setup });
+        shell(&cluster, quoted("balsa drop-responses --yes")).await.ends(0);
         let is_clear = async || (shell(&cluster, quoted(CHECK)).await.out == "0\n").then_some(());
         until("the state lacks the address", is_clear).await;
 

@@ -190,6 +190,15 @@ impl Client {
         self.ask("Operator/ChangeEffects", change, all).await
     }
 
+    /// Drops the stored responses, or with `goes_on` deletes more of them. Returns whether some are
+    /// left to delete.
+    pub async fn drop_responses(&self, goes_on: bool) -> Result<bool, Error> {
+        let request = admin::DropResponsesRequest { goes_on, dropped_by: String::new() };
+        let step: admin::DropResponsesResponse =
+            self.ask("Operator/DropResponses", &request, all).await?;
+        Ok(step.more)
+    }
+
     /// Shows who would lose access if the cluster were closed. If `confirmed`, also closes it.
     pub async fn close(&self, confirmed: bool) -> Result<admin::CloseResponse, Error> {
         self.ask("Operator/Close", &admin::CloseRequest { confirmed }, all).await

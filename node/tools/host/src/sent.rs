@@ -78,7 +78,8 @@ impl Sent {
         let Self { row, answer } = self.clone();
         let pb::Effect { key, target, method, path, body, handler, tag, is_withdrawn, .. } = row;
         let headers = abi_headers(row.headers);
-        let effect = Some(abi::Effect { target, method, path, headers, body, handler, tag });
+        let name = String::new();
+        let effect = Some(abi::Effect { target, method, path, headers, body, handler, tag, name });
         let has_ended = answer.is_some();
         let pb::Answer { response, reason, is_certain, .. } = answer.unwrap_or_default();
         let response = response.map(|pb::Response { status, headers, body }| abi::Response {

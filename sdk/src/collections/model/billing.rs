@@ -57,7 +57,7 @@ impl<const VERSION: u32> Charge<VERSION> {
         let tag = Self { customer: customer.into(), price: PRICES.get_or_default(ctx, &customer)? };
         let facts = format!("{customer} {} {}", ctx.due_ms().unwrap(), ctx.now_ms());
         let request = Target::new("bank").post("").body("text/plain", facts);
-        request.send(ctx, &Self::ANSWERED, &Versioned(tag))?;
+        request.name("renewal").send(ctx, &Self::ANSWERED, &Versioned(tag))?;
         fail_if_poisoned(ctx, customer.into())
     }
 }

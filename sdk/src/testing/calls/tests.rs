@@ -16,7 +16,7 @@ const VALUE: Item<u64> = Item::new("value");
 
 fn store(ctx: &mut Context, value: u64) -> Result<u64, Status> {
     ctx.alarm_at(value);
-    Target::new("mail").post("").send_and_forget(ctx)?;
+    Target::new("mail").post("").name("mail").send_and_forget(ctx)?;
     VALUE.set(ctx, &value).map(|()| value)
 }
 

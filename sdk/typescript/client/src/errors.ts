@@ -6,7 +6,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 /** A command may have been applied, or may still be. `cause` is the last failure. */
 export class OutcomeUnknownError extends ConnectError {
   /**
-   * To learn the outcome, send the same request with this `idempotency-key` within two minutes, and
+   * To learn the outcome, send the same request with this `idempotency-key` within a day, and
    * with `reliable` before a later command has run. Only a response or the module's error settles
    * the outcome: a call with a given key ends with this error after any other failure, unless that
    * is `KEY_REUSED` and no attempt of the call is in doubt.

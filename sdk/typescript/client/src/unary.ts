@@ -8,7 +8,7 @@ import { OutcomeUnknownError, adviceOf, linkError, reasonOf } from "./errors.ts"
 import type { Call, Nodes } from "./nodes.ts";
 import { ofOneUser, retried } from "./tokens.ts";
 
-/** Nodes remember a key for two minutes, and refuse it later. */
+/** Nodes replay an error for two minutes. A later attempt could run the command after all. */
 export const RETRY_MS_MAX = 90_000;
 
 export interface Unary<T> extends Call {

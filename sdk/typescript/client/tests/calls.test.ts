@@ -84,13 +84,6 @@ test("a response that keeps arriving may take longer than an attempt", async () 
   expect(posts).toHaveLength(1);
 });
 
-test("a key that the nodes have forgotten leaves the outcome unknown", async () => {
-  const headers = { "idempotency-key": "01900000-0000-7000-8000-000000000000" };
-  const error = await failure(user(nodes.urls).totals.add(one("old"), { headers }));
-  expect(error).toBeInstanceOf(OutcomeUnknownError);
-  expect(reasonOf(error.cause)).toBe("KEY_FORGOTTEN");
-});
-
 test("a command that has reached no node has a known outcome", async () => {
   const { totals } = user([`http://127.0.0.1:${nodes.port + 10}`]);
   const error = await failure(totals.add(one("unsent"), { timeoutMs: 2000 }));

@@ -8,7 +8,8 @@ import { failure, loseReply, user } from "./user.ts";
 
 const WINDOW_MS = 5000;
 const nodes = await Nodes.reserve(1);
-const config = `${TOTALS}\n[limits]\nidempotency_window_ms = ${WINDOW_MS}`;
+const limits = `idempotency_window_ms = ${WINDOW_MS}\nidempotency_keep_ms = ${WINDOW_MS}`;
+const config = `${TOTALS}\n[limits]\n${limits}`;
 beforeAll(() => nodes.configure(config).start());
 afterAll(() => nodes.remove());
 
@@ -25,6 +26,11 @@ test("a stored key does not run again after the window, also in another process"
   const refusal = () => retry().then(() => "replayed", (error: Error) => reasonOf(error.cause));
   await expect.poll(refusal).toBe("KEY_FORGOTTEN");
   expect(await totals.get({ name: "retried" })).toMatchObject({ amount: 1n });
+
+  // Once the nodes have forgotten a key, the outcome of each older key is unknown.
+  const error = await failure(totals.add(one("old"), own("01900000-0000-7000-8000-000000000000")));
+  expect(error).toBeInstanceOf(OutcomeUnknownError);
+  expect(reasonOf(error.cause)).toBe("KEY_FORGOTTEN");
 });
 
 test.each(["order-17", "", crypto.randomUUID(), '"01900000-0000-7000-8000-000000000000"'])(

@@ -15,7 +15,8 @@ import { Nodes, TOTALS } from "./nodes.ts";
 import { failure, hold, loseReply, user, watch } from "./user.ts";
 
 const nodes = await Nodes.reserve(1);
-beforeAll(() => nodes.configure(`${TOTALS}\n[limits]\nidempotency_window_ms = 5000`).start());
+const limits = "[limits]\nidempotency_window_ms = 5000\nidempotency_keep_ms = 5000";
+beforeAll(() => nodes.configure(`${TOTALS}\n${limits}`).start());
 afterAll(() => nodes.remove());
 
 const one = (name: string) => ({ name, amount: 1n });

@@ -150,6 +150,7 @@ export interface Effect {
   /** Of those with one name, the last counts. */
   headers?: [string, string][] | undefined;
   body?: Uint8Array | string | undefined;
+  name?: string | undefined;
   key?: string | undefined;
 }
 

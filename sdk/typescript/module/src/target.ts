@@ -18,6 +18,11 @@ type Constant<Path extends string> =
     ? "a constant path; add other text with segment() or query()"
     : Path;
 
+/** A request that has a name or a key. The compiler's error shows the property, and so the fix. */
+export interface Named {
+  readonly "add .name(..) before sending, such as .name(`pay-${payee}`)": true;
+}
+
 /**
  * A request with an answer of type `A`. Only sending it has an effect.
  *
@@ -37,28 +42,48 @@ class Request<A> {
     return effect;
   }
 
+  /** The next request, which has the effect that this one has given up. */
+  protected with(effect: Effect): this {
+    return new (this.constructor as Maker<this>)(effect);
+  }
+
   /** Sets a header, or metadata of gRPC. The value must be printable ASCII. */
   header(name: string, value: string): this {
     const effect = this.take();
     (effect.headers ??= []).push([name, value]);
-    return new (this.constructor as Maker<this>)(effect);
+    return this.with(effect);
   }
 
-  /** Names the idempotency key, so that the target recognizes the request after a restore. */
-  key(key: string): this {
+  /**
+   * Names the effect by who or what it is for, such as `pay-ann`, without a generated id or a time.
+   * Its idempotency key is derived from the name, which must be unique only within this run.
+   */
+  name(name: string): this & Named {
+    const effect = this.take();
+    effect.name = name;
+    return this.with(effect) as this & Named;
+  }
+
+  /** Chooses the idempotency key, in place of a name. The target gets the key unchanged. */
+  key(key: string): this & Named {
     const effect = this.take();
     effect.key = key;
-    return new (this.constructor as Maker<this>)(effect);
+    return this.with(effect) as this & Named;
   }
 
   /** Has it sent if this command succeeds, and returns its idempotency key. */
-  send<Tag>(_ctx: Context, handler: Handler<Tag, A>, tag: NoInfer<Init<Tag>>): string {
+  send<Tag>(
+    this: Request<A> & Named,
+    _ctx: Context,
+    handler: Handler<Tag, A>,
+    tag: NoInfer<Init<Tag>>,
+  ): string {
     if (handler?.id === undefined) throw new TypeError("send needs a result of handler()");
     return native.sendEffect(this.effect ?? usedUp(), handler.id, tag);
   }
 
   /** The same without a handler. Only operators see a failure. */
-  sendAndForget(_ctx: Context): string {
+  sendAndForget(this: Request<A> & Named, _ctx: Context): string {
     return native.sendEffect(this.effect ?? usedUp());
   }
 }
@@ -72,45 +97,45 @@ function usedUp(): never {
 /** Each method uses up the request before it, so write `request = request.header(...)`. */
 export class HttpRequest extends Request<HttpResponse> {
   /** Appends one segment, encoded. Sending throws if a server could read it as another path. */
-  segment(text: string): HttpRequest {
+  segment(text: string): this {
     const effect = this.take();
     // The host refuses `/users//`. It accepts `/users/`, which can mean all users.
     effect.path += (effect.path.endsWith("/") ? "" : "/") + (percentEncode(text) || "/");
-    return new HttpRequest(effect);
+    return this.with(effect);
   }
 
   /** Appends a constant to the path as it is. */
-  path<Path extends string>(rest: Constant<Path>): HttpRequest {
+  path<Path extends string>(rest: Constant<Path>): this {
     const effect = this.take();
     effect.path += rest;
-    return new HttpRequest(effect);
+    return this.with(effect);
   }
 
   /** Adds a parameter to the query, encoded. */
-  query(name: string, text: string): HttpRequest {
+  query(name: string, text: string): this {
     const effect = this.take();
     const before = effect.query ? `${effect.query}&` : "";
     effect.query = `${before}${percentEncode(name)}=${percentEncode(text)}`;
-    return new HttpRequest(effect);
+    return this.with(effect);
   }
 
   /** Sets the body, and its `content-type`. */
-  body(contentType: string, body: string | Uint8Array): HttpRequest {
+  body(contentType: string, body: string | Uint8Array): this {
     if (body === undefined) throw new TypeError("the body of the request is undefined");
     const effect = this.take();
     effect.body = body;
     (effect.headers ??= []).push(["content-type", contentType]);
-    return new HttpRequest(effect);
+    return this.with(effect);
   }
 
   /** Sets the body to these fields, as `application/x-www-form-urlencoded`. */
-  form(fields: Readonly<Record<string, string>>): HttpRequest {
+  form(fields: Readonly<Record<string, string>>): this {
     if (Symbol.iterator in fields) throw new TypeError("a form takes a plain object");
     return this.body("application/x-www-form-urlencoded", native.formEncode(fields));
   }
 
   /** Sets the body to this value, as `application/json`. */
-  json(value: unknown): HttpRequest {
+  json(value: unknown): this {
     return this.body("application/json", JSON.stringify(value));
   }
 }

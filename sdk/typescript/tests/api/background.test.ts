@@ -64,7 +64,7 @@ test("each occurrence of a timer has its own keys, and the same ones after a res
   const module = variant(`
     const bank = sdk.target("bank");
     const part = sdk.item("part", value.u32);
-    const pay = (ctx) => [1, 2].map(() => bank.post("/pay").sendAndForget(ctx));
+    const pay = (ctx) => ["a", "b"].map((to) => bank.post("/pay").name(to).sendAndForget(ctx));
     const renewals = sdk.timers("renewals", key.string, (ctx, name) => {
       if (name === "flaky" && ctx.nowMs() === ctx.dueMs()) throw sdk.Status.aborted("not yet");
       pay(ctx);

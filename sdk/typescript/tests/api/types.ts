@@ -20,7 +20,7 @@ lastId.delete(view);
 // @ts-expect-error a timer in a query
 timer("t", () => {}).set(view, 1);
 // @ts-expect-error an effect in a query
-payments.get("/").sendAndForget(view);
+payments.get("/").name("a").sendAndForget(view);
 // @ts-expect-error a command in a query
 Lock.acquire(view, {});
 // @ts-expect-error a query that asks for more than a view
@@ -77,10 +77,14 @@ out.send({ orders: orders.range(view).values() });
 payments.get(`/users/${text}`);
 // @ts-expect-error users' text in a path
 payments.get("/users/" + text);
+// @ts-expect-error an effect without a name
+payments.get("/").send(ctx, charged, 1);
+// @ts-expect-error the same without a handler
+payments.post("/").json(1).sendAndForget(ctx);
 // @ts-expect-error another type of tags
-payments.get("/").send(ctx, charged, "1");
+payments.get("/").name("a").send(ctx, charged, "1");
 // @ts-expect-error a handler of HTTP
-payments.grpc(Lock.acquire, {}).send(ctx, charged, 1);
+payments.grpc(Lock.acquire, {}).name("a").send(ctx, charged, 1);
 // @ts-expect-error modules cannot call streams
 Lock.follow(view, {});
 // @ts-expect-error a stream needs `follow`

@@ -27,7 +27,7 @@ const CASES = [
   ['new Date("5.3.2026")', "date-fns", 'parse("5.3.2026", "d.M.y", 0).getMonth()', "2"],
   ["RegExp.$1", "exec()", '/(a)/.exec("a")?.[1]', "a"],
   ["setTimeout()", "timer()", "typeof later.set(ctx, ctx.nowMs() + 1000)", "undefined"],
-  ["fetch()", "target()", 'typeof api.get("/").send(ctx, fetched, 0)', "string"],
+  ["fetch()", "target()", 'typeof api.get("/").name("a").send(ctx, fetched, 0)', "string"],
 ] as const;
 
 const COMMON = 'import { createHash } from "node:crypto";\nimport * as z from "zod";';

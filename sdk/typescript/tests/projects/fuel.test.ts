@@ -38,7 +38,7 @@ export const jobs = Jobs.serve({
     return { count: orders.range(ctx, {}).keys().first() - 1 };
   },
   fetch(ctx) {
-    api.get("/items").send(ctx, fetched, 0);
+    api.get("/items").name("items").send(ctx, fetched, 0);
     return {};
   },
   list(ctx) {

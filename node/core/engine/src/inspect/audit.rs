@@ -32,6 +32,11 @@ pub fn of_command(command: pb::Command) -> Option<AuditEntry> {
         }
         Kind::Tick(_) | Kind::Upload(_) | Kind::Alarm(_) | Kind::UseVersion(_) => return None,
         Kind::Answers(_) | Kind::Intent(_) | Kind::Want(_) => return None,
+        Kind::TrimKeys(trim) if trim.erased_by.is_empty() => return None,
+        Kind::TrimKeys(pb::TrimKeys { erased_by: caller, .. }) => {
+            let kind = "drop_responses".into();
+            return Some(AuditEntry { time_ms, caller, kind, ..AuditEntry::default() });
+        }
         // The leader retries held answers by itself.
         Kind::ChangeEffects(change) if change.proposed_by.is_empty() => return None,
         Kind::ChangeEffects(change) => {

@@ -4,7 +4,7 @@
 //!
 //! 1. its index must be the next one;
 //! 2. log time moves on to its stamp, never back;
-//! 3. sessions past the window and uploads that were not activated in time are deleted, a bounded
+//! 3. old idempotency keys, and uploads that were not activated in time, are deleted, a bounded
 //!    number of them;
 //! 4. the entry is carried out in an overlay of its own, which is merged if it succeeded and
 //!    dropped if not;
@@ -29,7 +29,7 @@ use super::execute::Job;
 use super::sequences::{self, SequenceKey};
 use super::sessions::{self, Attempt, KeyLookup, Slot};
 use super::versions::Feature;
-use super::{StateMachine, View, alarms, effects, footprints, settings};
+use super::{StateMachine, View, alarms, effects, footprints, history, settings};
 use crate::command::{APPLY_VERSION, Outcome, Refusal, Reply, TrapClass};
 use crate::fail_point::FailPoint;
 use crate::guest_log;
@@ -100,7 +100,7 @@ impl StateMachine {
 
         self.end_change();
         self.hurry_if_nearly_full();
-        self.sessions.expiring.read_ahead(&reader, self.view.progress.forgotten_before_ms);
+        self.sessions.expiring.read_ahead(&reader, self.view.progress.time_ms);
         Ok(applied)
     }
 
@@ -201,6 +201,7 @@ impl StateMachine {
             Kind::Deactivate(stop) => self.apply_deactivate(index, &stop),
             Kind::Drop(drop) => self.apply_drop(index, &drop),
             Kind::Retry(retry) => self.apply_retry(&retry),
+            Kind::TrimKeys(trim) => self.apply_trim(index, &trim),
             Kind::Tick(_) | Kind::UseVersion(_) => Ok(Reply::ok()),
             Kind::SetLimits(set) => Ok(self.apply_limits(set)),
             Kind::SetPolicy(set) => Ok(self.apply_policy(set.policy.unwrap_or_default())),
@@ -263,19 +264,16 @@ impl StateMachine {
         if progress.election.is_some() {
             progress.note_election();
         }
-        if let Some(fingerprints) = &mut progress.fingerprints {
-            fingerprints.advance(limits, progress.forgotten_before_ms, self.sessions.now_ms());
+        if progress.has(Feature::KeptKeys) && progress.kept.is_none() {
+            let has_had_modules = !(self.view.registry.is_empty()
+                && history::activations(self.txn.view(), None)?.is_empty());
+            self.sessions.begin_keeping(&mut self.txn, &mut self.view.progress, has_had_modules)?;
         }
 
         let is_tick = matches!(kind, pb::command::Kind::Tick(_));
-        let rows_max =
-            if is_tick { sessions::EVICTED_PER_TICK } else { sessions::EVICTED_PER_ENTRY };
-        self.sessions.evict(&mut self.txn, progress, limits, rows_max)?;
-        if is_tick {
-            self.sessions.evict_fingerprints(&mut self.txn, progress, limits)?;
-        }
+        self.evict_keys(is_tick)?;
         // The entry that stands for a skipped one has no time.
-        if stamp_ms > 0 && progress.has(Feature::LateRetries) {
+        if stamp_ms > 0 && self.view.progress.has(Feature::LateRetries) {
             self.note_restore();
         }
         if is_tick || self.view.progress.index().is_multiple_of(sequences::EXPIRY_EVERY) {
@@ -283,6 +281,26 @@ impl StateMachine {
         }
         self.expire_uploads();
         self.merge(fold)
+    }
+
+    /// Deletes some idempotency keys and responses that are no longer needed; more in a tick.
+    fn evict_keys(&mut self, is_tick: bool) -> Result<(), HostFault> {
+        let rows_max =
+            if is_tick { sessions::EVICTED_PER_TICK } else { sessions::EVICTED_PER_ENTRY };
+        let View { progress, limits, .. } = &mut self.view;
+        self.sessions.evict(&mut self.txn, progress, limits, rows_max)?;
+        if progress.kept.is_some() {
+            self.sessions.advance_kept(progress, limits);
+            return self.evict_kept(rows_max).map(drop);
+        }
+
+        if let Some(fingerprints) = &mut progress.fingerprints {
+            fingerprints.advance(limits, progress.forgotten_before_ms, self.sessions.now_ms());
+        }
+        if is_tick {
+            self.sessions.evict_fingerprints(&mut self.txn, progress, limits)?;
+        }
+        Ok(())
     }
 
     /// Refuses a call if an earlier one of its stream has failed: nobody would get its reply.
@@ -346,6 +364,11 @@ impl StateMachine {
                 Some(self.check_turn(name, call, id, place)?)
             }
             None if call.key.is_empty() => None,
+            None if self.view.progress.kept.is_some() && !call.has_key_of_node => {
+                let (View { progress, limits, .. }, key) = (&self.view, &call.key);
+                let attempt = Attempt::of(name, call, key);
+                Some(self.sessions.check_kept(&self.txn, progress, limits, &attempt, call)?)
+            }
             None => Some(self.check_plain_key(name, call, &call.key)?),
         };
         let (slot, ran_at) = match lookup {
@@ -423,7 +446,7 @@ impl StateMachine {
         Ok(Reply { timing, ..reply })
     }
 
-    /// Looks for `call` under a UUIDv7 or an opaque key.
+    /// Looks for `call` under `key` in the table of the window.
     pub(super) fn check_plain_key(
         &mut self,
         module: &str,

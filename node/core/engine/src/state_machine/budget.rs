@@ -8,6 +8,9 @@
 //!
 //! Half of the budget is only for small additions, so that large replies cannot hold up deletes.
 //! Rows of which a module has only a few, such as its alarm, count but are never refused.
+//!
+//! The fingerprints of opaque keys stay for a day, and would use up the budget that deletes and a
+//! hotfix need. So from apply version 15 on, fingerprints have a budget of their own.
 
 use balsa_protocol::limits::SMALL_REPLY_BYTES;
 
@@ -51,6 +54,18 @@ impl Room {
         }
         fits
     }
+
+    /// What responses may take before old ones are evicted, if they took `bytes` when the disk became
+    /// full. Nearly all of the budget stays for recent responses and for a hotfix.
+    pub(super) fn for_old_responses(self, bytes: u64) -> u64 {
+        bytes.saturating_add(self.budget_bytes / 8)
+    }
+
+    /// Whether there may be another fingerprint, if those since the disk became full take so many
+    /// bytes of the file. A command that deletes rows makes room for its own.
+    pub(super) fn fits_fingerprint(self, bytes: u64) -> bool {
+        self.growth < 0 || bytes < self.budget_bytes.saturating_add(self.budget_bytes / 2)
+    }
 }
 
 impl StateMachine {
@@ -58,17 +73,22 @@ impl StateMachine {
     pub(super) fn begin_budget(&mut self, bytes: u64) {
         debug_assert!(!self.txn.has_written(), "earlier writes would count against this budget");
         let progress = &mut self.view.progress;
-        self.budget =
-            (bytes > 0).then_some(Budget { bytes, session_bytes: progress.session_bytes });
+        self.budget = (bytes > 0).then_some(Budget { bytes, session_bytes: progress.key_bytes() });
         if bytes == 0 {
             progress.spent_bytes = 0;
         }
     }
 
     pub(super) fn room(&self) -> Result<Room, HostFault> {
-        let Some(budget) = self.budget else { return Ok(Room::UNLIMITED) };
-        let (spent_bytes, growth) = (self.view.progress.spent_bytes, self.uncounted(budget)?);
-        Ok(Room { budget_bytes: budget.bytes, spent_bytes, growth })
+        let growth = self.budget.map_or(Ok(0), |budget| self.uncounted(budget))?;
+        Ok(Room { growth, ..self.empty_room() })
+    }
+
+    /// The room of a command that has written nothing.
+    pub(super) fn empty_room(&self) -> Room {
+        let spent_bytes = self.view.progress.spent_bytes;
+        let room = |budget: Budget| Room { budget_bytes: budget.bytes, spent_bytes, growth: 0 };
+        self.budget.map_or(Room::UNLIMITED, room)
     }
 
     /// Counts the running command's writes, before they are merged.
@@ -76,15 +96,21 @@ impl StateMachine {
         if let Some(budget) = self.budget {
             let (growth, progress) = (self.uncounted(budget)?, &mut self.view.progress);
             progress.spent_bytes = progress.spent_bytes.saturating_add_signed(growth);
-            self.budget = Some(Budget { session_bytes: progress.session_bytes, ..budget });
+            self.budget = Some(Budget { session_bytes: progress.key_bytes(), ..budget });
         }
         Ok(())
     }
 
     fn uncounted(&self, budget: Budget) -> Result<i64, HostFault> {
         // Sessions count by their sum: when a pack reaches its row depends on a node's batches.
-        let (start, end) = keys::sessions();
-        let others = self.txn.growth(&[], Some(&start), 0)? + self.txn.growth(&end, None, 0)?;
-        Ok(others + self.view.progress.session_bytes as i64 - budget.session_bytes as i64)
+        let progress = &self.view.progress;
+        let (mut others, mut from) = (0, Vec::new());
+        let kept = progress.kept.as_ref().map(|_| keys::kept_keys());
+        for (start, end) in [keys::sessions()].into_iter().chain(kept) {
+            others += self.txn.growth(&from, Some(&start), 0)?;
+            from = end;
+        }
+        others += self.txn.growth(&from, None, 0)?;
+        Ok(others + progress.key_bytes() as i64 - budget.session_bytes as i64)
     }
 }

@@ -123,12 +123,9 @@ impl Calls {
         let seed = [*b"callee #", number.to_le_bytes()];
         call.context.random = blake3::keyed_hash(&call.context.random, seed.as_flattened()).into();
         call.counts_equal_effects = active.counts_equal_effects;
-        match &mut call.cause {
-            Some(cause) if active.counts_equal_effects || cause.is_command => {
-                cause.pass_to_module(name)
-            }
-            Some(cause) => cause.pass_to_place(seed.as_flattened()),
-            None => {}
+        if let Some(cause) = &mut call.cause {
+            let goes_by_place = !(active.counts_equal_effects || cause.is_command);
+            cause.pass_to(name, goes_by_place.then_some(seed.as_flattened()));
         }
 
         let (time_ms, is_replicated) = (call.context.time_ms, call.is_replicated());
@@ -251,6 +248,7 @@ impl Callees for Frame {
         self.prepare(callee, &mut call, txn)?;
         let (tally, is_limited) = (&self.calls.tally, call.situation.room.is_some());
         let (savepoint, grown) = (txn.savepoint(), tally.lock().grown.clone());
+        let names = call.cause.as_ref().map(|cause| cause.used_names());
         let mut result = self.calls.run(callee, call, txn)?;
         if let Outcome::Ok(_) = result.outcome {
             if is_limited {
@@ -267,6 +265,9 @@ impl Callees for Frame {
         } else {
             txn.roll_back_to(savepoint);
             tally.lock().grown = grown;
+            if let Some(names) = names {
+                names.restore();
+            }
         }
         if let Some(why) = tasks::waits_for_index(&result.outcome) {
             result.outcome = Outcome::Refused(Refusal::Backfilling);

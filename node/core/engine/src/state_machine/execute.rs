@@ -54,6 +54,7 @@ impl StateMachine {
         call.situation = self.view.situation(&self.txn, name, active.limits.max_bytes, may_grow)?;
         let Call { context, is_batch, .. } = call;
         call.config.clone_from(&active.config);
+        call.uses_names = self.view.progress.has(Feature::NamedEffects);
         call.counts_equal_effects = active.counts_equal_effects;
         let calls = self.view.connect(name, active, &mut call, may_grow);
         let mut result = self.run(name, job.method, &active.module, call)?;
@@ -125,12 +126,12 @@ impl StateMachine {
             let why = tasks::waits_for_index(&result.outcome).filter(|_| can_wait);
             return Ok(why.map(|why| (Refusal::Backfilling, Some(why))));
         }
-        let repeats_ms = match export {
+        let repeat = match export {
             Export::Alarm | Export::Answer => self.note_repeat(job, &result.written)?,
             _ => None,
         };
         if !result.written.effects.is_empty() {
-            self.mark_repeats(job, repeats_ms, &mut result.written.effects);
+            self.mark_repeats(job, repeat, &mut result.written.effects);
             result.written.sign(job.name);
             let effects = std::mem::take(&mut result.written.effects);
             if let Some(refused) = self.store_effects(effects, job)? {

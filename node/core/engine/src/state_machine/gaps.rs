@@ -9,6 +9,7 @@ use std::sync::Arc;
 use prost::Message;
 
 use super::repeats::LostTime;
+use super::versions::Feature;
 use super::{StateMachine, View, rows};
 use crate::storage::ReadView;
 use crate::storage::keys::Key;
@@ -25,6 +26,9 @@ pub(super) struct Row {
     /// Of the last restore, if the state had modules with timers.
     #[prost(message, optional, tag = "2")]
     pub(super) lost: Option<LostTime>,
+    /// Whether the last restore's backup already derived the keys of effects from their names.
+    #[prost(bool, tag = "3")]
+    pub(super) had_names: bool,
 }
 
 pub(super) fn load(view: &ReadView) -> Result<Arc<[Range<u64>]>, HostFault> {
@@ -54,7 +58,8 @@ impl StateMachine {
         let bounds = gaps.iter().flat_map(|gap| [gap.start, gap.end]).collect();
         // The new log begins at the time of the restore, in microseconds.
         let lost = self.lost_time(next / 1000)?;
-        self.txn.put(Key::Gaps.encode(), Row { bounds, lost }.encode_to_vec());
+        let had_names = self.view.progress.has(Feature::NamedEffects);
+        self.txn.put(Key::Gaps.encode(), Row { bounds, lost, had_names }.encode_to_vec());
         self.view.gaps = gaps.into();
         Ok(())
     }

@@ -31,6 +31,7 @@
 //! | `history` | activations and refusals of modules, and the desired states that were decided |
 //! | `quota` | how much a module's state holds, and may hold |
 //! | `sessions` | exactly once |
+//! | `trimming` | the room for idempotency keys, and dropping their responses |
 //! | `sequences` | exactly once and in order, for a day |
 //! | `alarms` | calls that modules have scheduled, and migrations in steps |
 //! | `edits` | rows that operators put and remove |
@@ -101,6 +102,7 @@ mod tap;
 mod tasks;
 mod test_host;
 mod throttle;
+mod trimming;
 mod uploads;
 mod versions;
 mod wanted;
@@ -121,7 +123,7 @@ pub use modules::{ActiveModule, Registry};
 pub use progress::Progress;
 pub use query::{QueryError, ReadSet, Reader, View};
 pub use sequences::{Place, SequenceKey};
-pub use sessions::{OpaqueKeys, key_in_stream, quoted_key_ms};
+pub use sessions::{KeptKeys, OpaqueKeys, key_in_stream, place_in_stream, quoted_key_ms};
 pub use settings::clamp;
 pub use snapshot::{
     CHUNK_BYTES_MAX, Contents, Received, Receiver, Snapshot, SnapshotDecoder, SnapshotError,

@@ -10,7 +10,8 @@ use prost::Message;
 
 use super::lineage::Restored;
 use super::rows;
-use super::sessions::{Fingerprints, OpaqueKeys};
+use super::sessions::{Fingerprints, Kept, OpaqueKeys};
+use super::trimming::Erasure;
 use super::versions::{BASE_VERSION, Feature};
 use crate::command::{APPLY_VERSION, OLDEST_APPLY_VERSION};
 use crate::storage::ReadView;
@@ -30,10 +31,10 @@ pub struct Progress {
     /// See [`Progress::digest`].
     #[prost(bytes = "vec", tag = "3")]
     pub(super) digest: Vec<u8>,
-    /// UUIDv7 keys from before this time are refused: their rows may be gone.
+    /// The beginning of the window. Older rows of its table may be gone.
     #[prost(uint64, tag = "4")]
     pub forgotten_before_ms: u64,
-    /// Stored idempotency keys.
+    /// The keys in the table of the window.
     #[prost(uint64, tag = "5")]
     pub session_rows: u64,
     /// Bytes of their rows.
@@ -76,6 +77,12 @@ pub struct Progress {
     /// From apply version 14 on, after a restore or a recovery.
     #[prost(message, optional, tag = "17")]
     pub(super) restored: Option<Restored>,
+    /// From apply version 15 on.
+    #[prost(message, optional, tag = "18")]
+    pub(super) kept: Option<Kept>,
+    /// While an operator drops the responses in sequences.
+    #[prost(message, optional, tag = "19")]
+    pub(super) erasure: Option<Erasure>,
 }
 
 /// The last leader that has logged an entry with a time.
@@ -89,8 +96,8 @@ pub(super) struct Election {
 }
 
 /// More log time than this between two entries is an outage: ticks come every second.
-const ENTRY_MS_MAX: u64 = 2_000;
-/// Idempotency keys that are kept by default: as many as fit these bytes, up to this number.
+pub(super) const ENTRY_MS_MAX: u64 = 2_000;
+/// Keys in the table of the window, by default: as many as fit these bytes, up to this number.
 const KEY_BYTES_MAX: u64 = 1 << 30;
 const KEYS_MAX: u64 = 10_000_000;
 
@@ -128,8 +135,8 @@ impl Progress {
         }
     }
 
-    /// How many idempotency keys are kept at most, if further ones are like those that are stored.
-    pub fn keys_max(&self, limits: &Replicated) -> u64 {
+    /// How many keys fit the table of the window, if further ones are like those that are stored.
+    pub(super) fn keys_max(&self, limits: &Replicated) -> u64 {
         let keys = limits.idempotency_keys;
         let is_set = self.has_fixed_keys || keys != Replicated::default().idempotency_keys;
         if is_set || !self.has(Feature::Packs) {
@@ -139,12 +146,25 @@ impl Progress {
         fitting.unwrap_or(KEYS_MAX).clamp(keys, KEYS_MAX)
     }
 
+    /// Whether the table of the window may soon refuse new keys.
+    pub fn is_window_crowded(&self, limits: &Replicated) -> bool {
+        self.session_rows >= self.keys_max(limits) / 4 * 3
+    }
+
     /// The room for opaque idempotency keys. `None` before apply version 14.
     pub fn opaque_keys(&self, limits: &Replicated) -> Option<OpaqueKeys> {
+        if let Some(kept) = self.kept(limits) {
+            return Some(kept.opaque);
+        }
         // Log time can be ahead of the clocks by which keys are judged.
         let window_end_ms = self.forgotten_before_ms.saturating_add(limits.idempotency_window_ms);
         let now_ms = if self.leap_until_ms == 0 { window_end_ms } else { self.time_ms };
         Some(self.fingerprints.as_ref()?.report(limits, now_ms))
+    }
+
+    /// What all keys and responses take, apart from fingerprints.
+    pub fn key_bytes(&self) -> u64 {
+        self.session_bytes + self.kept.as_ref().map_or(0, Kept::bytes)
     }
 
     /// Log time without outages.

@@ -277,7 +277,7 @@ impl View {
         Ok(StateHash::of(&self.state)?)
     }
 
-    /// When the oldest remembered outcome was made, milliseconds of log time.
+    /// When the oldest outcome in the table of the window was made, milliseconds of log time.
     pub fn oldest_session_ms(&self) -> Result<Option<u64>, HostFault> {
         sessions::oldest_ms(&self.state, &self.progress)
     }

@@ -1,22 +1,26 @@
-//! Timers that run again after a restore.
+//! Timers and handlers that run again after a restore.
 //!
 //! The earlier cluster may have run each timer that was due before the restore, and sent its effects.
-//! So those are as old as the timer's due time, and a target may have forgotten their keys. The same
-//! holds for the further parts of long work, which such a timer, or a handler that runs again, sets
-//! for the present time.
+//! So those are *repeats*, and as old as the timer's due time. Running time goes on from the backup,
+//! so its timers run again one by one, long after the restore.
 //!
-//! Running time goes on from the backup, so its timers run again one by one, long after the restore.
-//! Those in the backup are repeats, and so are all that a repeat sets, such as its next occurrence.
+//! A target recognizes a repeat only by its idempotency key. That key is [unchanged](pb::Unchanged)
+//! if the module has chosen it, or if the effect has a name and a cause that is in the backup. A
+//! leader sends no other repeat before an operator has approved it.
 //!
-//! A target recognizes a repeated effect only by its idempotency key. A key is *stable* if the
-//! module has named it, or if it is derived from the timer and the request alone. Other keys are
-//! random, or change when the run sends one request more or less. A leader sends no repeat with
-//! such a key before an operator has approved it.
+//! A timer that a repeat sets is a repeat too, if the earlier cluster had the time to run it. Its
+//! cause is not in the backup, and can differ: by an id in its key, or by a time that counts from
+//! now. Each such timer has a row with its age. If the earlier cluster has run a timer again, the
+//! work may have been split differently between those runs, so the first run has no sure cause
+//! either.
+//!
+//! Up to apply version 14, one row has ranges of times
+//! instead, and only for timers that are set for now or by running time.
 
 use std::ops::ControlFlow;
 
-use balsa_protocol::command as pb;
-use balsa_sdk::abi::{self, Kind};
+use balsa_protocol::command::{self as pb, Unchanged};
+use balsa_sdk::abi::{self, Kind, Timing};
 use prost::Message;
 
 use super::execute::Job;
@@ -65,26 +69,49 @@ struct Continued {
     timers: Vec<u8>,
 }
 
-/// The time of a timer, by its clock.
+/// The run of a timer or a handler that the earlier cluster may have made, too.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Repeat {
+    /// The earliest log time of that.
+    since_ms: u64,
+    has_same_cause: bool,
+}
+
+/// A timer, and its time by its clock.
+#[derive(Default)]
 struct Due {
     /// The prefix of the rows of its collection.
     timers: Vec<u8>,
+    /// The stored key of its row. The alarm of a module without timers has only that prefix.
+    row: Vec<u8>,
     time_ms: u64,
     is_running: bool,
+    timing: Timing,
 }
 
 impl Due {
     fn of_alarm(module: &str, time_ms: u64) -> Self {
-        Self { timers: entries_prefix(module, abi::ALARM), time_ms, is_running: false }
+        let timers = entries_prefix(module, abi::ALARM);
+        Self { row: timers.clone(), timers, time_ms, ..Self::default() }
+    }
+
+    /// Whether `other` is the same timer, at any time.
+    fn is_same_timer(&self, other: &Self) -> bool {
+        let key_of = |it: &'_ Self| it.row.get(it.timers.len() + size_of::<u64>()..).map(Vec::from);
+        self.timers == other.timers && key_of(self) == key_of(other)
+    }
+
+    /// The row that says that it is a repeat.
+    fn mark(&self) -> Vec<u8> {
+        let hash = *blake3::hash(&self.row).as_bytes().first_chunk().expect("it has 32 bytes");
+        Key::RepeatedTimer(hash).encode()
     }
 }
 
 impl LostTime {
     /// From when on the earlier cluster may have run a timer that runs now.
     fn ran_since(&self, due: &Due, now_ms: u64) -> Option<u64> {
-        let continued = self.continued.iter().find(|it| it.timers == due.timers);
-        let continued = continued.filter(|it| (it.from_ms..=it.until_ms).contains(&due.time_ms));
-        let due_ms = match (due.is_running, continued) {
+        let due_ms = match (due.is_running, self.continuation(due)) {
             (false, Some(it)) => return Some(it.since_ms),
             (false, None) => due.time_ms,
             (true, None) if due.time_ms > self.last_running_ms => return None,
@@ -96,7 +123,27 @@ impl LostTime {
         (start_ms..=self.restore_ms).contains(&due_ms).then_some(due_ms)
     }
 
-    /// Notes a timer that a repeat from `since_ms` has set.
+    fn continuation(&self, due: &Due) -> Option<&Continued> {
+        let continued = self.continued.iter().find(|it| it.timers == due.timers);
+        continued.filter(|it| (it.from_ms..=it.until_ms).contains(&due.time_ms))
+    }
+
+    /// When the earlier cluster may have run a timer that a repeat from `since_ms` sets now.
+    fn would_have_run_ms(&self, next: &Due, since_ms: u64, now_ms: u64) -> Option<u64> {
+        let due_ms = match next {
+            // It may do the work of the runs that were left out.
+            Due { timing: Timing::AfterAGap, .. } => since_ms,
+            Due { is_running: true, time_ms, .. } => time_ms.saturating_add(self.outages_ms),
+            Due { timing: Timing::Regular, time_ms, .. } => *time_ms,
+            // The module may have counted from now.
+            Due { time_ms, .. } => {
+                since_ms.saturating_add(time_ms.saturating_sub(now_ms)).min(*time_ms)
+            }
+        };
+        Some(due_ms.max(since_ms)).filter(|ran_ms| *ran_ms <= self.restore_ms)
+    }
+
+    /// Notes a timer that a repeat from `since_ms` has set, up to apply version 14.
     fn continue_with(&mut self, Due { timers, time_ms, .. }: Due, since_ms: u64) {
         let Some(known) = self.continued.iter_mut().find(|it| it.timers == timers) else {
             let first = Continued { from_ms: time_ms, until_ms: time_ms, since_ms, timers };
@@ -113,16 +160,21 @@ impl View {
     /// Whether the cluster before a restore may have sent `effect` under another idempotency key.
     pub fn may_have_had_another_key(&self, effect: &pb::Effect) -> bool {
         effect.repeats_ms.is_some()
-            && !effect.has_stable_key.unwrap_or_else(|| self.seems_to_have_stable_key(effect))
+            && match effect.unchanged() {
+                Unchanged::Unspecified => !self.seems_to_have_chosen_key(effect),
+                unchanged => unchanged == Unchanged::Nothing,
+            }
     }
 
-    /// Judges a row of apply version 12, which does not say whether its key is stable.
-    fn seems_to_have_stable_key(&self, effect: &pb::Effect) -> bool {
-        if self.registry.row(&effect.module).is_some_and(|row| row.counts_equal_effects) {
-            return true;
-        }
+    /// Whether the active version of a module was deployed before the last restore.
+    fn is_from_backup(&self, module: &str) -> bool {
+        let (row, gap) = (self.registry.row(module), self.gaps.last());
+        row.zip(gap).is_some_and(|(row, gap)| row.generation < gap.end)
+    }
 
-        // A module that can withdraw effects has this flag on all of them, not only on named ones.
+    /// Judges a row from before apply version 15, which does not say where its key is from.
+    fn seems_to_have_chosen_key(&self, effect: &pb::Effect) -> bool {
+        // A module that can withdraw effects has this flag on all of them, not only with a chosen key.
         let may_withdraw = self.registry.get(&effect.module).is_none_or(|it| it.module.withdraws());
         effect.is_withdrawable && !(may_withdraw && has_shape_of_uuid(&effect.key))
     }
@@ -145,7 +197,7 @@ impl StateMachine {
         let mut first_due_ms = self.view.alarms().map(|it| it.time_ms).fold(backup_ms, u64::min);
         let mut last_running_ms = 0;
         for (module, active) in self.view.registry.iter() {
-            for (name, is_running) in timers(&active.module) {
+            for Timers { name, is_running, .. } in timers(&active.module) {
                 for time_ms in self.outer_times(module, name)? {
                     let behind_ms = if is_running { outages_ms } else { 0 };
                     first_due_ms = first_due_ms.min(time_ms.saturating_add(behind_ms));
@@ -185,12 +237,12 @@ impl StateMachine {
         Ok(times)
     }
 
-    /// After an alarm or a handler has succeeded: from when on the earlier cluster may have run it.
+    /// After an alarm or a handler has succeeded: whether the earlier cluster may have run it.
     pub(super) fn note_repeat(
         &mut self,
         job: Job<'_>,
         written: &Written,
-    ) -> Result<Option<u64>, HostFault> {
+    ) -> Result<Option<Repeat>, HostFault> {
         let is_known = self.view.progress.has(Feature::Repeats);
         if self.view.gaps.is_empty() || !is_known || FailPoint::AgeFromRestore.is_on() {
             return Ok(None);
@@ -198,82 +250,145 @@ impl StateMachine {
 
         let (key, now_ms) = (Key::Gaps.encode(), self.view.progress.time_ms);
         let mut row: gaps::Row = rows::decode(&self.txn.get(&key)?.unwrap_or_default())?;
-        let since_ms = match job.answered {
-            Some(effect) => self.view.handled_since(effect),
-            None => self.due(job, written).and_then(|it| row.lost.as_ref()?.ran_since(&it, now_ms)),
+        let due = self.due(job, written).filter(|_| job.answered.is_none());
+        let repeat = match (job.answered, due.as_ref().zip(row.lost.as_ref())) {
+            (Some(effect), _) => self.view.handled_since(effect).map(|since_ms| Repeat {
+                since_ms,
+                has_same_cause: effect.repeats_ms.is_none()
+                    || effect.unchanged() == Unchanged::KeyAndCause,
+            }),
+            (None, Some((due, lost))) => self.take_repeated_timer(due, lost)?,
+            (None, None) => None,
         };
-        let Some(since_ms) = since_ms else { return Ok(None) };
+        let Some(Repeat { since_ms, has_same_cause }) = repeat else { return Ok(None) };
+        let mut repeat = Repeat { since_ms, has_same_cause: has_same_cause && row.had_names };
+        let Some(lost) = &mut row.lost else { return Ok(Some(repeat)) };
 
-        let continuations = self.continuations(job, written);
-        if let Some(lost) = row.lost.as_mut().filter(|_| !continuations.is_empty()) {
-            continuations.into_iter().for_each(|next| lost.continue_with(next, since_ms));
+        let mut set = self.set_timers(job, written)?;
+        if self.view.progress.has(Feature::NamedEffects) {
+            for next in &set {
+                let Some(ran_ms) = lost.would_have_run_ms(next, since_ms, now_ms) else { continue };
+                self.txn.put(next.mark(), ran_ms.encode_to_vec());
+                repeat.has_same_cause &= !due.as_ref().is_some_and(|due| due.is_same_timer(next));
+            }
+            return Ok(Some(repeat));
+        }
+
+        set.retain(|next| next.is_running || next.time_ms == now_ms);
+        if !set.is_empty() {
+            set.into_iter().for_each(|next| lost.continue_with(next, since_ms));
             self.txn.put(key, row.encode_to_vec());
         }
-        Ok(Some(since_ms))
+        Ok(Some(repeat))
+    }
+
+    /// Whether the timer that an alarm has run is a repeat. Deletes the row that says so.
+    fn take_repeated_timer(
+        &mut self,
+        due: &Due,
+        lost: &LostTime,
+    ) -> Result<Option<Repeat>, HostFault> {
+        if let Some(mark) = self.txn.get(&due.mark())? {
+            self.txn.delete(due.mark());
+            return Ok(Some(Repeat { since_ms: rows::decode(&mark)?, has_same_cause: false }));
+        }
+
+        let has_same_cause = lost.continuation(due).is_none();
+        let since_ms = lost.ran_since(due, self.view.progress.time_ms);
+        Ok(since_ms.map(|since_ms| Repeat { since_ms, has_same_cause }))
     }
 
     /// Notes in the new `effects` of `job` from when on the earlier cluster may have sent them.
-    /// Only such repeats store whether their keys are stable.
+    /// Only such repeats store whether their keys are unchanged.
     pub(super) fn mark_repeats(
         &self,
         job: Job<'_>,
-        repeats_ms: Option<u64>,
+        repeat: Option<Repeat>,
         effects: &mut [pb::Effect],
     ) {
-        let stores_stability = repeats_ms.is_some() && self.view.progress.has(Feature::StableKeys);
+        let progress = &self.view.progress;
         for effect in effects {
-            // Until an effect is stored, only a named key makes it withdrawable.
-            let is_named = effect.is_withdrawable;
-            // A caller with unstable keys can put them, or its seeds, into its callees' requests.
-            let is_stable =
-                effect.has_stable_key() && (is_named || job.active.counts_equal_effects);
-            effect.has_stable_key = stores_stability.then_some(is_stable);
-            effect.repeats_ms = repeats_ms;
+            // Until an effect is stored, only a chosen key makes it withdrawable.
+            let (has_chosen_key, was_stable) = (effect.is_withdrawable, effect.has_stable_key());
+            let had_cause = effect.unchanged() == Unchanged::KeyAndCause;
+            (effect.has_stable_key, effect.unchanged) = (None, 0);
+            let Some(Repeat { since_ms, has_same_cause }) = repeat else { continue };
+
+            effect.repeats_ms = Some(since_ms);
+            if progress.has(Feature::NamedEffects) {
+                // Code that was deployed after the restore may give other names.
+                let sender = if effect.module.is_empty() { job.name } else { &effect.module };
+                let is_same = had_cause && has_same_cause && self.view.is_from_backup(sender);
+                effect.set_unchanged(match (is_same, has_chosen_key) {
+                    (true, _) => Unchanged::KeyAndCause,
+                    (false, true) => Unchanged::Key,
+                    (false, false) => Unchanged::Nothing,
+                });
+            } else if progress.has(Feature::StableKeys) {
+                // A caller with unstable keys can put them, or its seeds, into its callees' requests.
+                effect.has_stable_key =
+                    Some(was_stable && (has_chosen_key || job.active.counts_equal_effects));
+            }
         }
     }
 
-    /// The time of the timer that an alarm has run. `None` for other work.
+    /// The timer that an alarm has run. `None` for other work.
     fn due(&self, job: Job<'_>, written: &Written) -> Option<Due> {
         if !job.active.module.has_tasks() {
             return Some(Due::of_alarm(job.name, self.view.alarms.get(job.name)?.time_ms));
         }
 
-        let row = written.first_deleted.as_deref()?;
-        timers(&job.active.module).find_map(|(name, is_running)| {
-            let time_ms = time_of(row.strip_prefix(name.as_bytes())?.strip_prefix(&[1])?)?;
-            Some(Due { timers: entries_prefix(job.name, name), time_ms, is_running })
+        let deleted = written.first_deleted.as_deref()?;
+        timers(&job.active.module).find_map(|Timers { name, is_running, .. }| {
+            let time_ms = time_of(deleted.strip_prefix(name.as_bytes())?.strip_prefix(&[1])?)?;
+            let row = Key::State { module: job.name, key: deleted }.encode();
+            let timers = entries_prefix(job.name, name);
+            Some(Due { timers, row, time_ms, is_running, timing: Timing::Chosen })
         })
     }
 
-    /// The timers that a call, or a module that it has called, has set for the present time, or by
-    /// running time.
-    fn continuations(&self, job: Job<'_>, written: &Written) -> Vec<Due> {
+    /// The timers that a call, or a module that it has called, has set.
+    fn set_timers(&self, job: Job<'_>, written: &Written) -> Result<Vec<Due>, HostFault> {
         let now_ms = self.view.progress.time_ms;
         if !job.active.module.has_tasks() {
-            let alarm = written.alarm.filter(|time_ms| (1..=now_ms).contains(time_ms));
-            return Vec::from_iter(alarm.map(|_| Due::of_alarm(job.name, now_ms)));
+            let alarm = written.alarm.filter(|time_ms| *time_ms > 0);
+            return Ok(Vec::from_iter(alarm.map(|ms| Due::of_alarm(job.name, ms.max(now_ms)))));
         }
 
         let mut found = Vec::new();
         for (module, active) in self.view.registry.iter() {
-            for (name, is_running) in timers(&active.module) {
+            for Timers { name, is_running, is_job } in timers(&active.module) {
                 let timers = entries_prefix(module, name);
-                let times =
-                    self.txn.put_keys(&timers).filter_map(|it| time_of(&it[timers.len()..]));
-                for time_ms in times.filter(|time_ms| is_running || *time_ms == now_ms) {
-                    found.push(Due { timers: timers.clone(), time_ms, is_running });
+                for row in self.txn.put_keys(&timers) {
+                    let Some(time_ms) = time_of(&row[timers.len()..]) else { continue };
+                    let seed = abi::Seed::decode(&*self.txn.get(row)?.unwrap_or_default());
+                    let timing = match seed.unwrap_or_default().timing() {
+                        // SDKs before 0.7.0 do not say so.
+                        Timing::Chosen if is_job && time_ms > now_ms => Timing::Regular,
+                        timing => timing,
+                    };
+                    let (timers, row) = (timers.clone(), row.to_vec());
+                    found.push(Due { timers, row, time_ms, is_running, timing });
                 }
             }
         }
-        found
+        Ok(found)
     }
 }
 
-/// The names of a module's timers, and whether each goes by running time.
-fn timers(module: &Module) -> impl Iterator<Item = (&str, bool)> {
+/// A collection of timers.
+struct Timers<'a> {
+    name: &'a str,
+    /// Its timers go by running time.
+    is_running: bool,
+    is_job: bool,
+}
+
+fn timers(module: &Module) -> impl Iterator<Item = Timers<'_>> {
     let all = module.declaration().into_iter().flat_map(|it| &it.collections);
     let timers = all.filter(|it| matches!(it.kind(), Kind::Timer | Kind::Schedule));
-    timers.map(|it| (&*it.name, it.running)).chain([(abi::ALARM, false)])
+    let timers = timers.map(|it| Timers { name: &it.name, is_running: it.running, is_job: it.job });
+    timers.chain([Timers { name: abi::ALARM, is_running: false, is_job: false }])
 }
 
 fn entries_prefix(module: &str, collection: &str) -> Vec<u8> {
@@ -300,7 +415,7 @@ mod tests {
     }
 
     fn by_log(timers: &str, time_ms: u64) -> Due {
-        Due { timers: timers.into(), time_ms, is_running: false }
+        Due { timers: timers.into(), time_ms, ..Due::default() }
     }
 
     fn running(timers: &str, time_ms: u64) -> Due {
@@ -319,6 +434,18 @@ mod tests {
 
         let much_later = [90, 150].map(|ms| lost.ran_since(&by_log("parts", ms), u64::MAX));
         assert_eq!(much_later, [None, Some(150)]);
+    }
+
+    #[test]
+    fn a_timer_that_a_repeat_sets_is_a_repeat_if_its_delay_or_its_time_fits_the_lost_time() {
+        let ran_ms = |due: Due| lost().would_have_run_ms(&due, 150, 300);
+        let times = [0, 180, 300, 340, 360].map(|ms| ran_ms(by_log("next", ms)));
+        assert_eq!(times, [Some(150), Some(150), Some(150), Some(190), None]);
+
+        let regular = |time_ms| ran_ms(Due { timing: Timing::Regular, ..by_log("next", time_ms) });
+        assert_eq!(ran_ms(Due { timing: Timing::AfterAGap, ..by_log("next", 340) }), Some(150));
+        assert_eq!([180, 340].map(regular), [Some(180), None]);
+        assert_eq!([160, 180].map(|ms| ran_ms(running("next", ms))), [Some(190), None]);
     }
 
     #[test]

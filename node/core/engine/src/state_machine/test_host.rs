@@ -67,6 +67,9 @@ impl StateMachine {
             let before_ms = progress.time_ms.saturating_sub(self.view.limits.idempotency_window_ms);
             progress.forgotten_before_ms = progress.forgotten_before_ms.max(before_ms);
         }
+        if let Some(kept) = &mut progress.kept {
+            kept.idle_until(progress.time_ms);
+        }
         if let Some(last) = &mut progress.last_applied {
             last.index = last.index.max(index);
         }

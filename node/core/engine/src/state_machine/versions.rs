@@ -11,6 +11,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::SequenceKey;
+use crate::command::KEPT_KEYS_VERSION;
 use crate::policy::has_scopes;
 
 /// The version of a state that has not stored one.
@@ -65,6 +66,10 @@ pub(super) enum Feature {
     LastPause,
     /// An activation begins no work on the indexes and copies that its review has compared.
     KeptWork,
+    /// The idempotency keys of clients belong to their callers, and are kept for a day.
+    KeptKeys,
+    /// An effect's key comes from its name and its cause, and a repeat without a name is held.
+    NamedEffects,
 }
 
 impl Feature {
@@ -81,6 +86,7 @@ impl Feature {
             Self::Eviction | Self::Footprints | Self::StableKeys | Self::Batches => 13,
             Self::LastingRejections | Self::LateRetries | Self::LastPause => 14,
             Self::KeptWork => 15,
+            Self::KeptKeys | Self::NamedEffects => KEPT_KEYS_VERSION,
         }
     }
 }

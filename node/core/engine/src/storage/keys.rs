@@ -91,6 +91,31 @@ pub enum Key<'a> {
     },
     /// An opaque key whose command has succeeded, or what one caller's such keys take.
     Fingerprint([u8; 12]),
+    /// UUIDv7 keys of about the same time, from apply version 15 on.
+    KeyPack {
+        /// The earliest time that they can have.
+        period_ms: u64,
+        /// From 0.
+        number: u32,
+        /// Empty, unless the row has only this key, or a part of a stream.
+        id: &'a [u8],
+    },
+    /// Outcomes for retries, in the order of their commands.
+    ResponsePack {
+        /// When the first command ran, by the clock of keys.
+        first_ms: u64,
+        /// Counts all such packs.
+        number: u64,
+    },
+    /// An idempotency key that is remembered only for the window.
+    BriefKey([u8; 12]),
+    /// The order in which those are forgotten.
+    BriefEnd {
+        /// When the window began.
+        time_ms: u64,
+        /// As in [`Key::BriefKey`].
+        id: [u8; 12],
+    },
     /// The next number of a sequence of commands, and its last replies.
     Sequence {
         /// A hash of its caller.
@@ -140,6 +165,8 @@ pub enum Key<'a> {
         /// Its place in the queue.
         number: u64,
     },
+    /// A timer that the cluster before a restore may have run, by a hash of the timer's row.
+    RepeatedTimer([u8; 16]),
     /// A module's own data.
     State {
         /// Its name.
@@ -177,9 +204,14 @@ mod space {
     pub(super) const SEQUENCE_END: u8 = 0x26;
     pub(super) const SEQUENCE_RANK: u8 = 0x27;
     pub(super) const FINGERPRINT: u8 = 0x28;
+    pub(super) const KEY_PACK: u8 = 0x29;
+    pub(super) const RESPONSE_PACK: u8 = 0x2a;
+    pub(super) const BRIEF_KEY: u8 = 0x2b;
+    pub(super) const BRIEF_END: u8 = 0x2c;
     pub(super) const OUTBOX: u8 = 0x30;
     pub(super) const EFFECT: u8 = 0x31;
     pub(super) const WITHDRAWABLE: u8 = 0x32;
+    pub(super) const REPEATED_TIMER: u8 = 0x33;
     pub(super) const STATE: u8 = 0x40;
 }
 
@@ -225,6 +257,17 @@ impl<'a> Key<'a> {
                 join(space::SESSION_PACK, &[&period_ms.to_be_bytes(), &number.to_be_bytes()])
             }
             Self::Fingerprint(id) => join(space::FINGERPRINT, &[&id]),
+            Self::KeyPack { period_ms, number, id } => {
+                join(space::KEY_PACK, &[&period_ms.to_be_bytes(), &number.to_be_bytes(), id])
+            }
+            Self::ResponsePack { first_ms, number } => {
+                join(space::RESPONSE_PACK, &[&first_ms.to_be_bytes(), &number.to_be_bytes()])
+            }
+            Self::BriefKey(id) => join(space::BRIEF_KEY, &[&id]),
+            Self::BriefEnd { time_ms, id } => {
+                join(space::BRIEF_END, &[&time_ms.to_be_bytes(), &id])
+            }
+            Self::RepeatedTimer(hash) => join(space::REPEATED_TIMER, &[&hash]),
             Self::Sequence { owner, id } => join(space::SEQUENCE, &[&owner, &id]),
             Self::SequenceCount(owner) => join(space::SEQUENCE_COUNT, &[&owner]),
             Self::SequenceEnd { until_ms, owner, id } => {
@@ -304,6 +347,23 @@ impl<'a> Key<'a> {
                 Some(Self::SessionPack { period_ms: u64::from_be_bytes(*period), number })
             }
             space::FINGERPRINT => rest.try_into().ok().map(Self::Fingerprint),
+            space::KEY_PACK => {
+                let (&period, rest) = rest.split_first_chunk()?;
+                let (&number, id) = rest.split_first_chunk()?;
+                let (period_ms, number) = (u64::from_be_bytes(period), u32::from_be_bytes(number));
+                Some(Self::KeyPack { period_ms, number, id })
+            }
+            space::RESPONSE_PACK => {
+                let (&first, number) = rest.split_first_chunk()?;
+                let number = u64::from_be_bytes(number.try_into().ok()?);
+                Some(Self::ResponsePack { first_ms: u64::from_be_bytes(first), number })
+            }
+            space::BRIEF_KEY => rest.try_into().ok().map(Self::BriefKey),
+            space::BRIEF_END => {
+                let (&time, id) = rest.split_first_chunk()?;
+                Some(Self::BriefEnd { time_ms: u64::from_be_bytes(time), id: id.try_into().ok()? })
+            }
+            space::REPEATED_TIMER => rest.try_into().ok().map(Self::RepeatedTimer),
             space::SEQUENCE => {
                 let (&owner, id) = rest.split_first_chunk()?;
                 Some(Self::Sequence { owner, id: id.try_into().ok()? })
@@ -428,7 +488,7 @@ pub fn state_prefix(module: &str) -> Vec<u8> {
     Key::State { module, key: b"" }.encode()
 }
 
-/// Where all rows of idempotency keys lie: start and end (not included).
+/// Where the rows of the window's table lie: start and end (not included).
 pub fn sessions() -> (Vec<u8>, Vec<u8>) {
     (vec![space::TIMED_SESSION], vec![space::SESSION_PACK + 1])
 }
@@ -456,6 +516,26 @@ pub fn session_packs_before(time_ms: u64) -> (Vec<u8>, Vec<u8>) {
 /// Where the fingerprints of opaque keys lie: start and end (not included).
 pub fn fingerprints() -> (Vec<u8>, Vec<u8>) {
     (vec![space::FINGERPRINT], vec![space::FINGERPRINT + 1])
+}
+
+/// Where the fingerprints and the other kept keys and responses lie: start and end (not included).
+pub fn kept_keys() -> (Vec<u8>, Vec<u8>) {
+    (vec![space::FINGERPRINT], vec![space::BRIEF_END + 1])
+}
+
+/// Where the packs of UUIDv7 keys lie: start and end (not included).
+pub fn key_packs() -> (Vec<u8>, Vec<u8>) {
+    (vec![space::KEY_PACK], vec![space::KEY_PACK + 1])
+}
+
+/// Where the packs of responses lie that begin from `first_ms` on: start and end (not included).
+pub fn response_packs_from(first_ms: u64) -> (Vec<u8>, Vec<u8>) {
+    (Key::ResponsePack { first_ms, number: 0 }.encode(), vec![space::RESPONSE_PACK + 1])
+}
+
+/// Where the ends of brief keys before `time_ms` lie: start and end (not included).
+pub fn brief_ends_before(time_ms: u64) -> (Vec<u8>, Vec<u8>) {
+    (vec![space::BRIEF_END], join(space::BRIEF_END, &[&time_ms.to_be_bytes()]))
 }
 
 /// Where the ends of sequences before `time_ms` lie: start and end (not included).
@@ -539,6 +619,11 @@ mod tests {
                 Key::Pauses,
                 Key::Outbox(&module),
                 Key::Effect { target: &module, state: EffectState::Failed, number: index },
+                Key::KeyPack { period_ms: index, number: 7, id: module.as_bytes() },
+                Key::ResponsePack { first_ms: index, number: 7 },
+                Key::BriefKey([7; 12]),
+                Key::BriefEnd { time_ms: index, id: [7; 12] },
+                Key::RepeatedTimer([7; 16]),
                 Key::Withdrawable { hash: hash.0, number: index },
                 Key::Module(&module),
                 Key::Wasm { hash, part: index as u32 },

@@ -137,9 +137,11 @@ pub struct Call {
     pub nesting: Option<Box<Nesting>>,
     /// In a handler, a timer, a command with an idempotency key, and their callees.
     pub cause: Option<Box<super::Cause>>,
-    /// With a cause, the key of an effect depends on no effect with another request.
+    /// The key of an effect comes from its name, if it has one.
+    pub uses_names: bool,
+    /// With a cause, the key of an effect without a name depends on no effect with another request.
     pub counts_equal_effects: bool,
-    /// Keeps the seeds apart of handlers whose effects have the same named key.
+    /// Keeps apart the causes of handlers whose effects have the same chosen key.
     pub salt: String,
 }
 
@@ -426,6 +428,7 @@ impl Call {
             callees: None,
             nesting: None,
             cause: None,
+            uses_names: false,
             counts_equal_effects: false,
             salt: String::new(),
         }

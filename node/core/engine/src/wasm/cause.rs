@@ -6,42 +6,76 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+type Hash = [u8; 32];
+
 /// The occurrence of a timer, the effect that is answered, or a request with its idempotency key.
 /// Callees get a clone.
 #[derive(Debug, Clone)]
 pub struct Cause {
-    /// Also stands for this call's place among the callees.
-    pub(super) hash: [u8; 32],
-    outermost: [u8; 32],
+    /// Also stands for the module of this call, whichever calls came before.
+    pub(super) of_module: Hash,
+    /// For seeds, and for effects without a name. It can stand for this call's place instead.
+    pub(super) hash: Hash,
+    outermost: Hash,
     pub(crate) is_command: bool,
-    /// How often all these calls have made each request.
-    requests: Arc<Mutex<BTreeMap<[u8; 32], u64>>>,
+    counts: Arc<Mutex<Counts>>,
 }
 
+/// What all calls with one cause have sent.
+#[derive(Debug, Default)]
+struct Counts {
+    /// How often each request or name was used.
+    uses: BTreeMap<Hash, u64>,
+    /// The names, in the order of their use.
+    names: Vec<Hash>,
+}
+
+/// The names that a cause had used before a callee ran.
+#[derive(Debug)]
+pub(crate) struct UsedNames(Arc<Mutex<Counts>>, usize);
+
 impl Cause {
-    pub(super) fn new(hash: [u8; 32]) -> Box<Self> {
-        Box::new(Self { hash, outermost: hash, is_command: false, requests: Arc::default() })
+    pub(super) fn new(hash: Hash) -> Box<Self> {
+        let counts = Arc::default();
+        Box::new(Self { of_module: hash, hash, outermost: hash, is_command: false, counts })
     }
 
-    pub(crate) fn of_command(hash: [u8; 32]) -> Box<Self> {
-        Box::new(Self { hash, outermost: hash, is_command: true, requests: Arc::default() })
+    pub(crate) fn of_command(hash: Hash) -> Box<Self> {
+        Box::new(Self { is_command: true, ..*Self::new(hash) })
     }
 
-    /// Makes it the cause of a callee, by the place of that call.
-    pub(crate) fn pass_to_place(&mut self, place: &[u8]) {
-        self.hash = blake3::keyed_hash(&self.hash, place).into();
-    }
-
-    /// Makes it the cause of a callee, whichever calls came before.
-    pub(crate) fn pass_to_module(&mut self, name: &str) {
-        self.hash =
+    /// Makes it the cause of the callee `name`. With `place`, [`Self::hash`] depends on the calls
+    /// that came before.
+    pub(crate) fn pass_to(&mut self, name: &str, place: Option<&[u8]>) {
+        self.of_module =
             blake3::keyed_hash(&self.outermost, &[b"module ", name.as_bytes()].concat()).into();
+        self.hash = place.map_or(self.of_module, |it| blake3::keyed_hash(&self.hash, it).into());
     }
 
     /// Counts a request, and returns how many equal ones came before it.
-    pub(super) fn count(&self, request: [u8; 32]) -> u64 {
-        let mut requests = self.requests.lock();
-        let count = requests.entry(request).or_default();
+    pub(super) fn count(&self, request: Hash) -> u64 {
+        let mut counts = self.counts.lock();
+        let count = counts.uses.entry(request).or_default();
         std::mem::replace(count, *count + 1)
+    }
+
+    /// The same for a name. Its use can be [undone](UsedNames::restore).
+    pub(super) fn count_name(&self, name: Hash) -> u64 {
+        self.counts.lock().names.push(name);
+        self.count(name)
+    }
+
+    pub(crate) fn used_names(&self) -> UsedNames {
+        UsedNames(self.counts.clone(), self.counts.lock().names.len())
+    }
+}
+
+impl UsedNames {
+    /// Frees the names of a callee that has failed, since its effects are not sent.
+    pub(crate) fn restore(self) {
+        let Counts { uses, names } = &mut *self.0.lock();
+        for name in names.drain(self.1..) {
+            *uses.get_mut(&name).expect("the name was counted") -= 1;
+        }
     }
 }

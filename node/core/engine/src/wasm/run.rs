@@ -1,5 +1,6 @@
 //! A call while it runs.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use balsa_protocol::command::Metadatum;
@@ -36,6 +37,8 @@ pub(super) struct Run {
     pub(super) random: Option<Box<OutputReader>>,
     pub(super) logs: Logs,
     pub(super) written: Written,
+    /// Hashes of the names of the effects that this call has sent.
+    pub(super) names: BTreeSet<[u8; 32]>,
     /// Of the response.
     pub(super) metadata: Vec<Metadatum>,
     /// Fuel that a query got in addition, for its messages.
@@ -72,6 +75,7 @@ impl Run {
             random: None,
             logs,
             written: Written { bytes, ..Written::default() },
+            names: BTreeSet::new(),
             metadata: Vec::new(),
             refuelled: 0,
             waits: Waits { kept, ..Waits::default() },

@@ -12,6 +12,7 @@ use super::alarms::Alarms;
 use super::closing::Closing;
 use super::edits::Edits;
 use super::effects::Effects;
+use super::keys::Keys;
 use super::members::{ChangeLock, Members};
 use super::modules::Modules;
 use super::outbox::Outbox;
@@ -41,6 +42,7 @@ pub(crate) struct Leading {
     outbox: Outbox,
     edits: Edits,
     closing: Closing,
+    keys: Keys,
 }
 
 impl Leading {
@@ -66,6 +68,7 @@ impl Leading {
             outbox: Outbox::new(base, writes),
             edits: Edits::new(base, writes),
             closing: Closing::new(base, health),
+            keys: Keys::new(base, health, writes),
         })
     }
 
@@ -115,6 +118,10 @@ impl Leading {
                 let close = Some(self.closing.close(request.confirmed, &self.modules).await?);
                 return Ok(Done { close, ..Done::default() });
             }
+            Call::DropResponses(request) => {
+                let has_more_responses = self.keys.drop_responses(request).await?;
+                return Ok(Done { has_more_responses, ..Done::default() });
+            }
             Call::ChangeEffects(change) => {
                 changed = Some(self.outbox.change(change, self.effects()).await?);
             }
@@ -122,7 +129,8 @@ impl Leading {
         Ok(Done { names, activation, effects, changed, ..Done::default() })
     }
 
-    /// Applies changes of the files, and advances log time while there are no commands.
+    /// Applies changes of the files and of the disks, and advances log time while there are no
+    /// commands.
     async fn lead(&self) {
         let (mut last_applied, mut waits) = (0, false);
         while !self.term.has_ended() {
@@ -148,6 +156,9 @@ impl Leading {
                 }
             }
             self.modules.reconcile_modules().await;
+            if begun && let Err(error) = self.keys.adapt_room().await {
+                tracing::debug!(%error, "the room for idempotency keys was not logged");
+            }
             if begun && idle {
                 let deadline = Instant::now() + TICK_TIMEOUT;
                 match self.writes.propose(None, Kind::Tick(Tick {}), deadline).await {

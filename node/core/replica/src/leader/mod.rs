@@ -4,6 +4,7 @@ mod alarms;
 mod closing;
 mod edits;
 mod effects;
+mod keys;
 mod leading;
 mod members;
 mod modules;

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use balsa_engine::sending::{retries_grpc, retries_http};
 use balsa_protocol::limits::ANSWER_BYTES_MAX;
-use balsa_protocol::{KEY_FORGOTTEN_HEADER, code_name, command as pb};
+use balsa_protocol::{KEY_FORGOTTEN_HEADER, SUCCEEDED_HEADER, code_name, command as pb};
 use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, Response};
 use http_body_util::BodyExt;
@@ -46,8 +46,8 @@ impl Reading<'_> {
         let is_needed = self.has_handler || !head.status.is_success();
         let body = self.body(body, ANSWER_BYTES_MAX, is_needed).await.map(|(body, _)| body);
         let inflated = |body| inflate(head.headers.get(CONTENT_ENCODING), body);
-        if head.headers.contains_key(KEY_FORGOTTEN_HEADER) {
-            return Sent::Unknown(KEY_FORGOTTEN.into());
+        if let Some(sent) = self.of_forgotten_key(&head.headers, 200) {
+            return sent;
         }
         if retries_http(self.target, status) {
             let body = body.and_then(inflated).unwrap_or_default();
@@ -60,6 +60,15 @@ impl Reading<'_> {
         let body = if self.options.inflate { body.and_then(inflated) } else { body };
         let kept = self.kept(&head.headers);
         body.map_or_else(|sent| sent, |body| answered(status, &head.headers, kept, body))
+    }
+
+    /// The outcome if the target is a Balsa cluster that has no response for the effect's key. A
+    /// handler needs that response, even if the target knows of the `success`.
+    fn of_forgotten_key(&self, headers: &HeaderMap, success: u32) -> Option<Sent> {
+        if headers.contains_key(SUCCEEDED_HEADER) && !self.has_handler {
+            return Some(answered(success, headers, Vec::new(), Vec::new()));
+        }
+        headers.contains_key(KEY_FORGOTTEN_HEADER).then(|| Sent::Unknown(KEY_FORGOTTEN.into()))
     }
 
     /// The headers for the module. A named one can be a list in several lines, as `link` is.
@@ -85,8 +94,8 @@ impl Reading<'_> {
             Err(_) => Default::default(),
         };
         let end = trailers.as_ref().unwrap_or(&head.headers);
-        if end.contains_key(KEY_FORGOTTEN_HEADER) {
-            return Sent::Unknown(KEY_FORGOTTEN.into());
+        if let Some(sent) = self.of_forgotten_key(end, Code::Ok as u32) {
+            return sent;
         }
         let Some(code) = end.get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()))
         else {

@@ -6,9 +6,6 @@
 //! little room, few commands are logged at once, and at a low [pace](super::pace). None is logged
 //! while too much of this node's log waits for its disk.
 //!
-//! **Idempotency keys.** A single client could use up all of them, and then new ones of all clients
-//! would be refused until some expire. So while few are free, commands with keys are slowed down.
-//!
 //! Entries that no client has sent have no limits. There are few at a time, and the cluster needs
 //! them most when clients send too much.
 
@@ -65,8 +62,6 @@ pub(super) struct Admission {
     room: Arc<Semaphore>,
     /// How many permits of `room` the next command takes.
     room_each: AtomicU32,
-    /// For new idempotency keys.
-    keys: Semaphore,
     /// Entries can be applied long before they are synced here.
     backlog: Backlog,
     pub(super) pace: Arc<Pace>,
@@ -81,7 +76,6 @@ impl Admission {
             streamed: Arc::new(Semaphore::new(STREAMED_BYTES_MAX)),
             room: Arc::new(Semaphore::new(PENDING_COMMANDS_MAX)),
             room_each: AtomicU32::new(1),
-            keys: Semaphore::new(PENDING_COMMANDS_MAX),
             backlog,
             pace: Arc::default(),
             turns: Turns::default(),
@@ -100,10 +94,9 @@ impl Admission {
         Ok([command, bytes])
     }
 
-    /// The same for a command that this node logs. Waits for a key, its turn and the disks.
+    /// The same for a command that this node logs. Waits for its turn and the disks.
     pub(super) async fn admit(&self, command: &Execute, deadline: Instant) -> Result<Permits> {
         let accepted = self.accept(command.bytes())?;
-        self.admit_key(command.key.is_some(), deadline).await?;
         self.admit_to_log(command, accepted, deadline).await
     }
 
@@ -112,7 +105,6 @@ impl Admission {
         let bytes = command.bytes().clamp(STREAMED_COMMAND_BYTES, STREAMED_BYTES_MAX);
         let bytes = u32::try_from(bytes).expect("the limit is 2 MiB");
         let deadline = Instant::now() + STREAMED_TIMEOUT;
-        self.admit_key(command.key.is_some(), deadline).await?;
         let accepted = async {
             let bytes = self.streamed.clone().acquire_many_owned(bytes).await;
             let command = self.commands.clone().acquire_owned().await;
@@ -123,17 +115,6 @@ impl Admission {
             ServiceError::Overloaded("too many commands of streams are waiting to be applied")
         })?;
         self.admit_to_log(command, accepted, deadline).await
-    }
-
-    /// Waits until another idempotency key may be used, if the command has one.
-    async fn admit_key(&self, has_key: bool, deadline: Instant) -> Result<()> {
-        if has_key {
-            let permit = timeout_at(deadline.into(), self.keys.acquire()).await.map_err(|_| {
-                ServiceError::Overloaded("too many commands wait for idempotency keys to expire")
-            })?;
-            permit.expect(NEVER_CLOSED).forget();
-        }
-        Ok(())
     }
 
     /// Waits for the command's turn, and until the disks have room for what it may write.
@@ -178,10 +159,13 @@ impl Admission {
         self.room_each.store(each, Ordering::Relaxed);
     }
 
-    /// Sets how many idempotency keys may be used until the next call.
-    pub(super) fn limit_keys(&self, max: usize) {
-        self.keys.forget_permits(Semaphore::MAX_PERMITS);
-        self.keys.add_permits(max);
+    /// For tests: no command is logged, and only `accepted` more are accepted, until the result is
+    /// dropped.
+    #[cfg(test)]
+    pub(super) fn block(&self, accepted: u32) -> [OwnedSemaphorePermit; 2] {
+        let all = PENDING_COMMANDS_MAX as u32;
+        let held = [(&self.room, all), (&self.commands, all - accepted)];
+        held.map(|(permits, count)| permits.clone().try_acquire_many_owned(count).unwrap())
     }
 
     /// The number of commands that are not applied yet.
@@ -204,9 +188,8 @@ mod tests {
 
     use super::*;
 
-    async fn admit(admission: &Admission, has_key: bool) -> Result<Permits> {
-        let command = Execute { key: has_key.then(String::new), ..Execute::default() };
-        admission.admit(&command, Instant::now() + Duration::from_millis(100)).await
+    async fn admit(admission: &Admission) -> Result<Permits> {
+        admission.admit(&Execute::default(), Instant::now() + Duration::from_millis(100)).await
     }
 
     #[test]
@@ -232,10 +215,10 @@ mod tests {
     async fn a_command_waits_until_the_disks_have_room() {
         let admission = Admission::new(Backlog::default());
         admission.limit_logged(2);
-        let first = admit(&admission, false).await.unwrap();
-        let _second = admit(&admission, false).await.unwrap();
-        assert!(matches!(admit(&admission, false).await, Err(ServiceError::Overloaded(_))));
-        let (third, ()) = tokio::join!(admit(&admission, false), async { drop(first) });
+        let first = admit(&admission).await.unwrap();
+        let _second = admit(&admission).await.unwrap();
+        assert!(matches!(admit(&admission).await, Err(ServiceError::Overloaded(_))));
+        let (third, ()) = tokio::join!(admit(&admission), async { drop(first) });
         assert!(third.is_ok());
     }
 
@@ -244,8 +227,8 @@ mod tests {
         let backlog = Backlog::default();
         let admission = Admission::new(backlog.clone());
         backlog.add(UNSYNCED_BYTES_MAX);
-        assert!(matches!(admit(&admission, false).await, Err(ServiceError::Overloaded(_))));
-        let (next, ()) = tokio::join!(admit(&admission, false), async { backlog.remove(1) });
+        assert!(matches!(admit(&admission).await, Err(ServiceError::Overloaded(_))));
+        let (next, ()) = tokio::join!(admit(&admission), async { backlog.remove(1) });
         assert!(next.is_ok());
     }
 
@@ -255,20 +238,19 @@ mod tests {
         admission.pace.renew(10_000);
         let mut reply = Reply::default();
         reply.timing.changed_bytes = 5_000;
-        admit(&admission, false).await.unwrap().applied(&reply);
+        admit(&admission).await.unwrap().applied(&reply);
 
-        assert!(matches!(admit(&admission, false).await, Err(ServiceError::Overloaded(_))));
+        assert!(matches!(admit(&admission).await, Err(ServiceError::Overloaded(_))));
         admission.pace.renew(10_000);
-        assert!(admit(&admission, false).await.is_ok());
+        assert!(admit(&admission).await.is_ok());
     }
 
     #[tokio::test]
     async fn commands_that_get_room_do_not_wait_for_each_other() {
         let admission = Admission::new(Backlog::default());
         admission.limit_logged(2);
-        let logged =
-            [admit(&admission, false).await.unwrap(), admit(&admission, false).await.unwrap()];
-        let mut waiting = [(); 2].map(|()| Box::pin(admit(&admission, false)));
+        let logged = [admit(&admission).await.unwrap(), admit(&admission).await.unwrap()];
+        let mut waiting = [(); 2].map(|()| Box::pin(admit(&admission)));
         assert!(waiting.iter_mut().all(|it| it.now_or_never().is_none()));
         drop(logged);
         assert!(matches!(waiting[1].as_mut().now_or_never(), Some(Ok(_))));
@@ -278,14 +260,12 @@ mod tests {
     async fn a_lower_limit_also_holds_for_commands_that_wait() {
         let admission = Admission::new(Backlog::default());
         admission.limit_logged(2);
-        let logged =
-            [admit(&admission, false).await.unwrap(), admit(&admission, false).await.unwrap()];
+        let logged = [admit(&admission).await.unwrap(), admit(&admission).await.unwrap()];
         let applied = async {
             admission.limit_logged(1);
             drop(logged);
         };
-        let (next, last, ()) =
-            futures::join!(admit(&admission, false), admit(&admission, false), applied);
+        let (next, last, ()) = futures::join!(admit(&admission), admit(&admission), applied);
         assert_eq!((next.is_ok(), last.is_ok()), (true, false));
     }
 
@@ -296,19 +276,5 @@ mod tests {
         let _permits = admission.admit_streamed(&large).await.unwrap();
         let refused = admission.admit_streamed(&Execute::default()).await;
         assert!(matches!(refused, Err(ServiceError::Overloaded(_))));
-    }
-
-    #[tokio::test]
-    async fn new_keys_wait_until_more_may_be_used() {
-        let admission = Admission::new(Backlog::default());
-        let key = async || admit(&admission, true).await.map(drop);
-        admission.limit_keys(2);
-        for _ in 0..2 {
-            key().await.unwrap();
-        }
-        assert!(matches!(key().await, Err(ServiceError::Overloaded(_))));
-        let (waited, ()) = tokio::join!(key(), async { admission.limit_keys(1) });
-        assert!(waited.is_ok());
-        assert!(key().await.is_err());
     }
 }

@@ -139,7 +139,7 @@ async fn pass_on(mut answers: Streaming<ExecuteResponse>, sent: &Mutex<Sent>) ->
 mod tests {
     use std::time::{Duration, Instant};
 
-    use balsa_engine::command::{Executed, Outcome, Refusal};
+    use balsa_engine::command::{Executed, Outcome};
     use http_body_util::BodyExt;
     use tempfile::TempDir;
 
@@ -229,24 +229,19 @@ mod tests {
         let (node, _dir) = open(&Fatal::default()).await;
         lead_alone(&node.0.base, &node.0.writes).await;
         let (follower, _other_dir) = follower_of(&node).await;
-        // Nothing else adapts this limit, so commands with keys wait until the test raises it.
-        node.0.writes.admission.limit_keys(0);
+        let blocked = node.0.writes.admission.block(1);
         let id = node.peers().own();
         let addr = serve(node.clone()).await;
-        let late = Execute { key: Some("key".into()), ..put("a=1") };
-        let unknown = Execute { method: "no/method".into(), ..put("") };
+        let (late, surplus) = (put("a=1"), put("b=2"));
         let overtaking = async {
-            let done = follower.0.writes.forward(id, &addr, &unknown, soon()).await;
-            node.0.writes.admission.limit_keys(1);
+            let done = follower.0.writes.forward(id, &addr, &surplus, soon()).await;
+            drop(blocked);
             done
         };
         let late = follower.0.writes.forward(id, &addr, &late, soon());
-        let (late, unknown) = tokio::join!(biased; late, overtaking);
-        let late = late.unwrap();
-        let unknown = unknown.unwrap();
-        assert!(matches!(late.outcome, Outcome::Ok(_)), "{late:?}");
-        assert_eq!(unknown.outcome, Outcome::Refused(Refusal::UnknownMethod));
-        assert!(late.index > unknown.index);
+        let (late, surplus) = tokio::join!(biased; late, overtaking);
+        assert!(matches!(late, Ok(Executed { outcome: Outcome::Ok(_), .. })), "{late:?}");
+        assert!(matches!(surplus, Err(ServiceError::Overloaded(_))), "{surplus:?}");
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! Adapts [admission](super::admission) to the members' disks and to the idempotency keys in use.
+//! Adapts [admission](super::admission) to the members' disks.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,38 +12,23 @@ use crate::write::Writes;
 
 /// How often the limits change.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// While less than a quarter of all idempotency keys is free, one in this many of the free ones may
-/// be used in each [`INTERVAL`]. So some are left when others expire, after two minutes by default.
-const KEYS_SHARE: u64 = 600;
-/// Keys that may be used in each [`INTERVAL`] in any case.
-const KEYS_MIN: u64 = 100;
 /// Commands that may be pending even without room, if half of the reserve holds their writes.
 const PENDING_COMMANDS_MIN: usize = 8;
 
 impl Writes {
-    /// Adapts the limits to the members' disks, the time of a commit, and the keys in use.
+    /// Adapts the limits to the members' disks, and to the time of a commit.
     pub(super) async fn adapt_limits(&self) {
         let mut ticks = every(INTERVAL);
         loop {
             ticks.tick().await;
             self.check_disks();
             self.admission.turns.adapt(self.cluster.commit_time());
-            let (all, free) = self.idempotency_keys();
-            self.admission.limit_keys(new_keys(all, free) as usize);
         }
     }
 
-    /// Whether commands with idempotency keys are slowed down, as far as this node knows.
-    pub(super) fn lacks_keys(&self) -> bool {
-        let (all, free) = self.idempotency_keys();
-        are_scarce(all, free)
-    }
-
-    /// The number of all idempotency keys, and of those that are free.
-    fn idempotency_keys(&self) -> (u64, u64) {
-        let view = self.applied.view();
-        let all = view.progress().keys_max(view.limits());
-        (all, all.saturating_sub(view.progress().session_rows))
+    /// Whether the disk of any member is full, as far as this node knows.
+    pub(crate) fn is_a_disk_full(&self) -> bool {
+        self.budget_bytes.load(Ordering::Relaxed) > 0
     }
 
     /// Adapts the limits of commands to the free space of all members.
@@ -62,7 +47,9 @@ impl Writes {
         let of_modules =
             view.registry().modules().map(|it| view.limits_for(it).command_write_bytes);
         let write_bytes = of_modules.fold(view.limits().command_write_bytes, u64::max);
-        let (reserve, replies_bytes) = (own.usable_reserve(), view.limits().idempotency_bytes);
+        let kept = view.progress().kept(view.limits());
+        let replies_bytes = kept.map_or(view.limits().idempotency_bytes, |it| it.large_bytes_max);
+        let reserve = own.usable_reserve();
         self.admission.pace.renew(bytes_in_interval(room, reserve));
         self.admission.limit_logged(match budget {
             // The budget limits what they store.
@@ -80,15 +67,6 @@ impl Writes {
             _ => {}
         }
     }
-}
-
-fn are_scarce(all: u64, free: u64) -> bool {
-    free < all / 4
-}
-
-/// How many of the free idempotency keys may be used in the next [`INTERVAL`].
-fn new_keys(all: u64, free: u64) -> u64 {
-    if are_scarce(all, free) { (free / KEYS_SHARE).max(KEYS_MIN) } else { free }
 }
 
 /// How much of the disks commands may take in the next [`INTERVAL`]. In the two seconds until the
@@ -120,8 +98,6 @@ fn logged_with_replies_max(room: u64, write_bytes: u64, replies_bytes: u64) -> u
 #[cfg(test)]
 mod tests {
     use super::*;
-    use balsa_protocol::limits::Replicated;
-    use std::collections::VecDeque;
 
     #[test]
     fn what_commands_in_the_log_write_fits_on_the_disks() {
@@ -131,22 +107,5 @@ mod tests {
         assert_eq!(logged_max(u64::MAX, 16 * MIB), PENDING_COMMANDS_MAX);
         let with_replies = |room| logged_with_replies_max(room * MIB, MIB, 512 * MIB);
         assert_eq!([640, 3024].map(with_replies), [20, 1000]);
-    }
-
-    #[test]
-    fn one_fast_client_does_not_use_up_the_keys() {
-        let Replicated { idempotency_keys: all, idempotency_window_ms, .. } = Replicated::default();
-        let window = idempotency_window_ms as usize / INTERVAL.as_millis() as usize;
-        let (mut free, mut used) = (all, VecDeque::new());
-        for _ in 0..10 * window {
-            // A hundred thousand in a second.
-            let new = new_keys(all, free).min(10_000);
-            free -= new;
-            assert!(free > 0);
-            used.push_back(new);
-            if used.len() > window {
-                free += used.pop_front().unwrap();
-            }
-        }
     }
 }

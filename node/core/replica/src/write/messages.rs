@@ -50,16 +50,19 @@ impl From<Execute> for pb::Call {
     fn from(command: Execute) -> Self {
         let Execute { method, request, key, caller, claims, metadata, canonical_hash, .. } =
             command;
-        let (key, received_ms) = (key.unwrap_or_default(), command.received_ms);
+        let Execute { received_ms, first_sent_ms, has_key_of_node, place, .. } = command;
         Self {
             method,
             request,
-            key,
+            key: key.unwrap_or_default(),
             caller,
             claims,
             metadata,
             canonical_hash,
             received_ms,
+            first_sent_ms,
+            has_key_of_node,
+            place,
             ..Self::default()
         }
     }
@@ -68,7 +71,8 @@ impl From<Execute> for pb::Call {
 impl From<Execute> for peer::ExecuteRequest {
     fn from(command: Execute) -> Self {
         let parent = command.trace.as_ref().map(Parent::header).unwrap_or_default();
-        let Execute { received_ms, host, is_undo, .. } = command;
+        let Execute { received_ms, first_sent_ms, has_key_of_node, place, .. } = command;
+        let Execute { host, is_undo, .. } = command;
         let left = command.deadline.map(|at| at.saturating_duration_since(Instant::now()));
         let timeout_ms = left.map_or(0, |left| left.as_millis().try_into().unwrap_or(u32::MAX));
         let pb::Call { method, request, key, caller, claims, metadata, canonical_hash, .. } =
@@ -82,6 +86,9 @@ impl From<Execute> for peer::ExecuteRequest {
             metadata,
             canonical_hash,
             received_ms,
+            first_sent_ms,
+            has_key_of_node,
+            place,
             number: 0,
             parent,
             host,
@@ -97,7 +104,9 @@ impl From<peer::ExecuteRequest> for Execute {
         let (metadata, canonical_hash) = (command.metadata, command.canonical_hash);
         let given = |text: String| Some(text).filter(|text| !text.is_empty());
         let trace = given(parent).and_then(|parent| Parent::parse(&parent));
-        let (key, received_ms) = (given(key), command.received_ms);
+        let peer::ExecuteRequest { received_ms, first_sent_ms, has_key_of_node, place, .. } =
+            command;
+        let key = given(key);
         let timeout = Duration::from_millis(command.timeout_ms.into());
         let deadline = (!timeout.is_zero()).then(|| Instant::now() + timeout);
         Self {
@@ -109,6 +118,9 @@ impl From<peer::ExecuteRequest> for Execute {
             metadata,
             canonical_hash,
             received_ms,
+            first_sent_ms,
+            has_key_of_node,
+            place,
             waiting_since: None,
             deadline,
             call_deadline: None,

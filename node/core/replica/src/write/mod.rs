@@ -22,7 +22,9 @@ use std::time::{Duration, Instant};
 use balsa_consensus::cluster::{Cluster, Leader};
 use balsa_consensus::fatal::Fatal;
 use balsa_consensus::raft::types::Command;
-use balsa_engine::command::{Executed, OLDEST_APPLY_VERSION, Outcome, Refusal, Reply};
+use balsa_engine::command::{
+    Executed, KEPT_KEYS_VERSION, OLDEST_APPLY_VERSION, Outcome, Refusal, Reply,
+};
 use balsa_engine::marks::Mark;
 use balsa_engine::measure::Stopwatch;
 use balsa_engine::state_machine::{SequenceKey, quoted_key_ms};
@@ -166,24 +168,32 @@ impl Writes {
         uuid::Builder::from_unix_timestamp_millis(time_ms, &rand::random()).into_uuid().to_string()
     }
 
-    /// Notes the time of a call with an opaque key. Any time keeps it from running twice, but one
-    /// that is too early would keep it from running at all.
-    fn receive(&self, mut command: Execute) -> Execute {
-        if command.key.is_none() || time_of(command.key.as_deref()).is_some() {
-            command.received_ms = 0;
-        } else if command.received_ms == 0 {
-            let view = self.applied.view();
-            let progress = view.progress();
-            let window_ms = view.limits().idempotency_window_ms;
-            // Keys expire by this time, which is ahead of clocks that were set back.
-            let keys_ms =
-                progress.time_ms.min(progress.forgotten_before_ms.saturating_add(window_ms));
-            let now_ms = self.clock.clients_latest_ms().max(keys_ms);
+    /// Whether the table for such keys has room. Its last part is for the replies of sequences, and
+    /// for clients' keys until an upgrade is finished.
+    fn may_make_keys(&self) -> bool {
+        let view = self.applied.view();
+        !view.progress().is_window_crowded(view.limits())
+    }
 
-            // The key of an earlier attempt may have expired while this one waited for a leader.
-            let waited = command.waiting_since.map_or(Duration::ZERO, |since| since.elapsed());
-            command.received_ms = now_ms.saturating_sub(waited.as_millis() as u64).max(1);
+    /// Notes the time of a call with a key. Any time keeps it from running after its failure was
+    /// forgotten, but one that is too early would keep it from running at all.
+    fn receive(&self, mut command: Execute) -> Execute {
+        if command.key.is_none() || command.received_ms != 0 {
+            return command;
         }
+        let view = self.applied.view();
+        let (progress, window_ms) = (view.progress(), view.limits().idempotency_window_ms);
+        // Until an upgrade is finished, entries have only one of the two times.
+        if command.first_sent_ms != 0 && progress.apply_version() < KEPT_KEYS_VERSION {
+            return Execute { received_ms: command.first_sent_ms, ..command };
+        }
+
+        // Keys expire by this time, which is ahead of clocks that were set back.
+        let keys_ms = progress.time_ms.min(progress.forgotten_before_ms.saturating_add(window_ms));
+        let now_ms = self.clock.clients_latest_ms().max(keys_ms);
+        // The key of an earlier attempt may have expired while this one waited for a leader.
+        let waited = command.waiting_since.map_or(Duration::ZERO, |since| since.elapsed());
+        command.received_ms = now_ms.saturating_sub(waited.as_millis() as u64).max(1);
         command
     }
 
@@ -229,14 +239,14 @@ impl Writes {
     /// only under an idempotency key. One that a migration has held up is tried again after that.
     pub(crate) async fn run_command(&self, command: Execute) -> Result<Executed> {
         self.accepts(command.key.as_deref())?;
-        self.check_first_sent(command.received_ms)?;
+        self.check_first_sent(command.first_sent_ms)?;
         if let Some(key) = command.key.as_deref().and_then(SequenceKey::parse) {
             Box::pin(self.wait_for_turn(key, &command)).await;
         }
         let mut command = self.receive(command);
         let deadline = command.deadline.unwrap_or_else(|| Instant::now() + COMMAND_TIMEOUT);
         let mut last = ServiceError::NoLeader;
-        let mut own_key = OwnKey::Unused;
+        let mut is_own_key_refused = false;
         let mut patience = Patience::default();
         loop {
             if let Err(error) = self.lifecycle.serving() {
@@ -253,9 +263,8 @@ impl Writes {
                 Leader::This => self.propose_call(&command, deadline).await,
                 Leader::Other(id, member) => {
                     // Forwarding can lose a reply too, so a client without a key gets one here.
-                    // While few are free, they are left to clients that send their own.
-                    if command.key.is_none() && own_key == OwnKey::Unused && !self.lacks_keys() {
-                        (command.key, own_key) = (Some(self.make_key()), OwnKey::Used);
+                    if command.key.is_none() && !is_own_key_refused && self.may_make_keys() {
+                        (command.key, command.has_key_of_node) = (Some(self.make_key()), true);
                     }
                     // In a box: its future is large, and that of each command would contain it.
                     let sent = Box::pin(self.forward(*id, &member.peer_addr, &command, deadline));
@@ -286,12 +295,14 @@ impl Writes {
                 {
                     continue;
                 }
-                Ok(done) if own_key == OwnKey::Used && is_about_key(&done.outcome) => {
-                    (command.key, own_key) = (None, OwnKey::Refused);
+                // The client must not be refused for a key that it did not send.
+                Ok(done) if command.has_key_of_node && is_about_key(&done.outcome) => {
+                    (command.key, command.has_key_of_node) = (None, false);
+                    is_own_key_refused = true;
                     continue;
                 }
                 // A client without a key has not retried.
-                Ok(done) if own_key == OwnKey::Used => {
+                Ok(done) if command.has_key_of_node => {
                     return Ok(Executed { replayed: false, ..done });
                 }
                 done => return done,
@@ -545,16 +556,6 @@ fn bounded(kind: Kind) -> Kind {
         Kind::EditRows(edit) => Kind::EditRows(pb::EditRows { bounded: true, ..edit }),
         other => other,
     }
-}
-
-/// The idempotency key that this node makes for a client that sent none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum OwnKey {
-    Unused,
-    Used,
-    /// The command goes without a key from now on, as on the leader itself: the client must not be
-    /// refused for a key that it did not send.
-    Refused,
 }
 
 /// Whether a command was refused only because of its idempotency key, and so has not been applied

@@ -90,7 +90,7 @@ impl Writes {
         // The leader can change before the first command arrives.
         let Some(first) = commands.next().await else { return Ok(stream::empty().boxed()) };
         self.accepts(first.key.as_deref())?;
-        self.check_first_sent(first.received_ms)?;
+        self.check_first_sent(first.first_sent_ms)?;
         let Execute { is_lasting, call_deadline, .. } = first;
         let first = self.receive(first);
         self.waiting.before_stream(waiter(&first, call_deadline)).await;

@@ -239,13 +239,15 @@ struct Limits {
     memory_bytes: u64,
     #[serde(deserialize_with = "number::<1_000, 86_400_000, _, _>")]
     idempotency_window_ms: u64,
-    #[serde(deserialize_with = "number::<1_000, 100_000_000, _, _>")]
+    #[serde(default, alias = "opaque_keys_min_ms")]
+    #[serde(deserialize_with = "number::<1_000, 31_536_000_000, _, _>")]
+    idempotency_keep_ms: u64,
+    // Files of 0.6.0 can have these three. 0 stands for the default.
+    #[serde(default, deserialize_with = "number::<1_000, 100_000_000, _, _>")]
     idempotency_keys: u64,
-    #[serde(deserialize_with = "bytes::<MIB, { 64 * GIB }, _, _>")]
+    #[serde(default, deserialize_with = "bytes::<MIB, { 64 * GIB }, _, _>")]
     idempotency_bytes: u64,
-    #[serde(default, deserialize_with = "number::<1_000, 31_536_000_000, _, _>")]
-    opaque_keys_min_ms: u64,
-    #[serde(deserialize_with = "bytes::<{ 64 * 1024 }, TIB, _, _>")]
+    #[serde(default, deserialize_with = "bytes::<{ 64 * 1024 }, TIB, _, _>")]
     opaque_keys_bytes: u64,
     #[serde(deserialize_with = "number::<1_000_000, 60_000_000_000, _, _>")]
     migrate_fuel: u64,

@@ -12,6 +12,7 @@ use std::time::Duration;
 use balsa_archive::store::Store;
 use balsa_consensus::config as consensus;
 use balsa_consensus::raft::types::Member;
+use balsa_protocol::command;
 use balsa_protocol::limits::Replicated;
 use balsa_tls::Mode;
 use http::uri::{Authority, Scheme, Uri};
@@ -148,7 +149,8 @@ impl File {
                 replicas: given,
             },
             modules: self.modules,
-            limits: self.limits,
+            // This conversion gives each limit of 0 its default.
+            limits: command::Limits::from(self.limits).into(),
             raft: self.raft,
             storage: self.storage,
             log: self.log,

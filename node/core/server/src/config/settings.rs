@@ -289,8 +289,8 @@ impl Config {
     }
 
     /// Whether `limits.idempotency_keys` is set.
-    pub fn sets_idempotency_keys(&self) -> bool {
-        self.settings.origin("limits", "idempotency_keys") != DEFAULT
+    pub(crate) fn sets_idempotency_keys(&self) -> bool {
+        self.settings.origins.contains_key("limits.idempotency_keys")
     }
 
     /// This configuration with the `[[module]]` sections that its file has now, if those are valid.

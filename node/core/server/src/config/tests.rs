@@ -2,7 +2,7 @@ use std::fs;
 
 use balsa_engine::state_machine::clamp;
 use balsa_engine::testing;
-use balsa_protocol::limits::STATE_CACHE_BYTES;
+use balsa_protocol::limits::{Replicated, STATE_CACHE_BYTES};
 
 use super::settings::DEFAULTS;
 use super::*;
@@ -396,9 +396,25 @@ fn changes_that_need_a_restart_are_listed() {
     assert_eq!(changes(""), "");
 }
 
+#[test]
+fn a_file_with_the_settings_of_keys_that_0_6_0_had_keeps_their_meaning() {
+    let text = "[limits]\nidempotency_keys = 5000\nidempotency_bytes = '2 MiB'\n\
+                opaque_keys_min_ms = 600000\nopaque_keys_bytes = '1 MiB'";
+    let [old, plain] = [text, ""].map(|text| Source::default().parse(text).unwrap());
+    let expected = Replicated {
+        idempotency_keys: 5000,
+        idempotency_bytes: 2 << 20,
+        idempotency_keep_ms: 600_000,
+        opaque_keys_bytes: 1 << 20,
+        ..Replicated::default()
+    };
+    assert_eq!([old.limits, plain.limits], [expected, Replicated::default()]);
+    assert!(old.sets_idempotency_keys());
+}
+
 /// The defaults as the manual shows them: without the keys that have an effect by being set.
 fn reference() -> String {
-    let computed = ["cache_bytes", "client_memory_bytes", "idempotency_keys", "data_dir"];
+    let computed = ["cache_bytes", "client_memory_bytes", "data_dir"];
     let keys = computed.into_iter().chain(["max_connection_age_ms", "clients", "peers"]);
     let keys = keys.chain(["client_threads", "query_threads"]);
     let keys = keys.chain(["checkpoint_bytes", "checkpoint_interval_ms"]);
@@ -432,12 +448,16 @@ fn the_reference_has_every_key_with_its_range() {
     let lists = ["module", "token", "user", "allow", "issuer", "webhook", "target", "rate"];
     let tables =
         ["node", "cluster", "limits", "raft", "storage", "archive", "log", "otlp", "tls", "web"];
+    let only_in_old_files =
+        ["idempotency_keys", "idempotency_bytes", "opaque_keys_min_ms", "opaque_keys_bytes"];
     for section in lists.into_iter().chain(tables) {
         let is_list = lists.contains(&section);
         let title = if is_list { format!("[[{section}]]") } else { format!("[{section}]") };
         let (_, reference) = DEFAULTS.split_once(&format!("{title}\n")).expect(&title);
         let error = refused(&format!("{title}\nzzz = 1"));
-        for key in error.split('`').skip(3).step_by(2) {
+        for key in
+            error.split('`').skip(3).step_by(2).filter(|key| !only_in_old_files.contains(key))
+        {
             let line = reference
                 .lines()
                 .find(|line| line.trim_start_matches("# ").starts_with(&format!("{key} = ")));

@@ -211,10 +211,10 @@ metrics! {
     filesystem_size_bytes: Gauge, "Size of the file system with the data directory";
     filesystem_available_bytes: Gauge, "Free space of the file system with the data directory";
 
-    sessions: Gauge, "Stored idempotency keys";
-    sessions_size_bytes: Gauge, "Size of the stored idempotency keys and their outcomes";
-    sessions_limit: Gauge, "Limit of stored idempotency keys; further ones are rejected";
-    sessions_oldest_seconds: Seconds, "Age of the oldest stored idempotency key, in log time";
+    sessions: Gauge, "Stored idempotency keys, without the opaque keys of successful commands";
+    sessions_size_bytes: Gauge, "Size of those idempotency keys and of all stored responses";
+    sessions_limit_bytes: Gauge, "Room for those keys and responses; then the oldest responses go";
+    sessions_oldest_seconds: Seconds, "Age of the oldest stored response";
     opaque_keys_size_bytes: Gauge, "What opaque idempotency keys take of their room";
     opaque_keys_limit_bytes: Gauge, "Room for opaque idempotency keys; then the oldest go";
     opaque_keys_min_seconds: Seconds, "Least time for which an opaque idempotency key is kept";

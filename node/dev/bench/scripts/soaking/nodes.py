@@ -58,7 +58,7 @@ class Nodes(rig.Nodes):
         # So that backups are taken, and deleted again, within a run.
         config["archive"] = {"url": str(self.archive), "every_ms": 1_200_000, "keep_ms": 3_600_000}
         # So that opaque idempotency keys are evicted within a run.
-        config["limits"] = {"opaque_keys_min_ms": 600_000, "opaque_keys_bytes": "64 MiB"}
+        config["limits"] = {"idempotency_keep_ms": 600_000, "opaque_keys_bytes": "64 MiB"}
         url = f"http://127.0.0.1:{sink}"
         config["target"] = [{"name": "sink", "modules": ["relay"], "url": url}]
         (self.data / "balsa.toml").write_text(to_toml(config))

@@ -20,7 +20,9 @@
   (data (i32.const 80) "\09........\11........\1a\00")
   ;; Totals, with fields at 193, 202, 211 and 220.
   (data (i32.const 192) "\09\00\00\00\00\00\00\00\00\11........\19........\21........")
-  ;; An Effect, with the body at 284 and the tag at 290. Its last three bytes name the handler.
+  ;; An Effect, with a letter for its seat at 252, the body at 284 and the tag at 290. Its last three
+  ;; bytes name the handler.
+  (data (i32.const 245) "\22\06\0a\01s\12\01.\42\01c")
   (data (i32.const 256) "\0a\08payments\12\04POST\1a\08/charges\2a\04....\3a\04....\32\01h")
   ;; A Charge, with the key at 322.
   (data (i32.const 320) "\0a\24")
@@ -52,8 +54,10 @@
   (func $ask (param $token i64)
     (i64.store32 (i32.const 284) (local.get $token))
     (i64.store32 (i32.const 290) (local.get $token))
-    (drop (call $send (i32.const 256)
-      (select (i32.const 38) (i32.const 41) (call $is (local.get $token) (i64.const {NO_HANDLER})))
+    (i32.store8 (i32.const 252)
+      (i32.add (i32.const 97) (i32.and (i32.load (i32.const 193)) (i32.const 15))))
+    (drop (call $send (i32.const 245)
+      (select (i32.const 49) (i32.const 52) (call $is (local.get $token) (i64.const {NO_HANDLER})))
       (i32.const 322) (i32.const 36)))
     (call $append (i64.const {SENT}) (local.get $token))
     (call $append (i64.const {KEYS})

@@ -1,4 +1,4 @@
-//! Idempotency keys expire while a call is under way.
+//! The window of idempotency keys passes while a call is under way.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use crate::scenario::Scenario;
 use crate::world::{RECOVERY, World, true_time_ms};
 
 super::scenarios! {
-    the_retry_of_a_paused_follower_does_not_outlive_its_key,
-    a_delayed_stream_does_not_outlive_its_key,
+    the_late_retry_of_a_paused_follower_gets_the_first_response,
+    a_delayed_stream_gets_the_first_responses,
     a_stream_that_arrives_after_the_window_does_not_run,
 }
 
@@ -41,7 +41,7 @@ async fn runs(world: &World, node: usize) -> Option<u64> {
     clients::last(world, &client, BOOK, Read::Linearizable).await.map(|line| line.number)
 }
 
-async fn the_retry_of_a_paused_follower_does_not_outlive_its_key() -> Rc<World> {
+async fn the_late_retry_of_a_paused_follower_gets_the_first_response() -> Rc<World> {
     let (world, token) = forgetful().await;
     let [leader, follower, other] = world.roles();
     world.suffer(&[Fault::Link(leader, follower, OnLink::Cut)]);
@@ -55,8 +55,7 @@ async fn the_retry_of_a_paused_follower_does_not_outlive_its_key() -> Rc<World> 
         world.heal();
     };
     let (has_succeeded, ()) = tokio::join!(call(&world, follower, APPEND, token), faults);
-    assert_eq!((runs(&world, other).await, has_succeeded), (Some(1), false));
-    world.reaches(other, Mark::LateRetryRefused).await;
+    assert_eq!((runs(&world, other).await, has_succeeded), (Some(1), true));
     world
 }
 
@@ -72,17 +71,16 @@ async fn with_a_late_follower() -> (Rc<World>, u64) {
     (world, token)
 }
 
-async fn a_delayed_stream_does_not_outlive_its_key() -> Rc<World> {
+async fn a_delayed_stream_gets_the_first_responses() -> Rc<World> {
     let (world, token) = with_a_late_follower().await;
     let [leader, follower, _] = world.roles();
     let [late, retry] = [follower, leader].map(|node| call(&world, node, APPEND_MANY, token));
-    assert_eq!(tokio::join!(late, retry), (false, true));
+    assert_eq!(tokio::join!(late, retry), (true, true));
     assert_eq!(runs(&world, leader).await, Some(2));
-    world.reaches(leader, Mark::LateRetryRefused).await;
     world
 }
 
-/// The leader cannot tell this call from one whose key it has evicted.
+/// The leader cannot tell this call from one whose failure it has forgotten.
 async fn a_stream_that_arrives_after_the_window_does_not_run() -> Rc<World> {
     let (world, token) = with_a_late_follower().await;
     let [leader, follower, _] = world.roles();

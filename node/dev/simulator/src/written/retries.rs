@@ -10,7 +10,7 @@ use balsa_engine::marks::Mark;
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use crate::clients::{holds, is_forgotten, is_refusal};
+use crate::clients::{self, holds, is_refusal};
 use crate::cluster::{CLIENT_PORT, RESERVE_BYTES};
 use crate::effects::{Customer, Purchase};
 use crate::faults::{self, OnNode};
@@ -21,14 +21,18 @@ use crate::world::{RECOVERY, World, true_time_ms};
 use crate::{kernel, observer, scraps};
 
 super::scenarios! {
-    no_retry_runs_again_after_hours_or_days,
-    a_full_disk_keeps_opaque_keys_for_their_minimum,
+    a_retry_gets_its_response_and_a_queued_command_runs_after_hours_and_days,
+    no_retry_runs_again_after_its_day,
+    a_full_room_gives_way_to_rows_and_keeps_the_window,
+    a_full_disk_keeps_opaque_keys_for_their_day,
     no_retry_charges_twice_after_a_recovery,
     an_effect_is_sent_again_after_hours_but_not_after_a_day,
 }
 
 const HOUR: Duration = Duration::from_secs(3600);
 const WINDOW: Duration = Duration::from_secs(2);
+/// The day of keys, where a scenario runs through all of it.
+const DAY: Duration = Duration::from_secs(8);
 const BOOK: u64 = SINGLE[2];
 
 fn opaque_key() -> String {
@@ -59,35 +63,51 @@ impl Append {
         holds(world.history.borrow_mut().reply(self.token, line, reply.index, true_time_ms()));
         Ok(())
     }
+
+    /// What a retry gets once the cluster has evicted all that it may.
+    fn refusal(&self) -> Refusal {
+        if self.has_time { Refusal::KeyForgotten } else { Refusal::ResponseForgotten }
+    }
+}
+
+/// A command with each kind of key. None is sent yet.
+fn queue_with_each_key(world: &World) -> Vec<Append> {
+    let queue = |(key, has_time)| {
+        let token = world.history.borrow_mut().send(BOOK, true_time_ms());
+        let (request, kind) = (request(BOOK, token, 0), Kind::Command { key });
+        Append { token, call: Call { path: APPEND.into(), request, kind }, has_time }
+    };
+    keys().map(queue).into()
+}
+
+/// Demands that each command runs, or gets its first response.
+async fn demand_responses(world: &World, appends: &[Append]) {
+    for append in appends {
+        append.send(world).await.unwrap_or_else(|error| fail(error));
+    }
 }
 
 async fn append_with_each_key(world: &World) -> Vec<Append> {
-    let mut appends = Vec::new();
-    for (key, has_time) in keys() {
-        let token = world.history.borrow_mut().send(BOOK, true_time_ms());
-        let (request, kind) = (request(BOOK, token, 0), Kind::Command { key });
-        let append = Append { token, call: Call { path: APPEND.into(), request, kind }, has_time };
-        append.send(world).await.unwrap_or_else(|error| fail(error));
-        appends.push(append);
-    }
+    let appends = queue_with_each_key(world);
+    demand_responses(world, &appends).await;
     appends
 }
 
-/// The same, but returns only after their window.
-async fn expired_appends(world: &World) -> Vec<Append> {
-    let appends = append_with_each_key(world).await;
-    let last = appends.last().expect("there are keys");
-    let has_expired = async || last.send(world).await.is_err_and(|error| is_forgotten(&error));
-    world.within(RECOVERY, "the window has passed", has_expired).await;
-    appends
+/// Waits until the cluster has neither the responses of `appends` nor their UUIDv7 keys.
+async fn await_eviction(world: &World, appends: &[Append], time: Duration) {
+    let are_evicted = async || {
+        let is_evicted = async |append: &Append| {
+            append.send(world).await.is_err_and(|error| is_refusal(&error, append.refusal()))
+        };
+        join_all(appends.iter().map(is_evicted)).await.into_iter().all(|is_evicted| is_evicted)
+    };
+    world.within(time, "the keys are evicted", are_evicted).await;
 }
 
 /// Demands that each retry is refused. One with an opaque key must learn of its success.
 async fn demand_refusals(world: &World, appends: &[Append]) {
     for append in appends {
-        let refusal =
-            if append.has_time { Refusal::KeyForgotten } else { Refusal::ResponseForgotten };
-        let result = append.send(world).await;
+        let (refusal, result) = (append.refusal(), append.send(world).await);
         if !result.as_ref().is_err_and(|error| is_refusal(error, refusal)) {
             fail(format!("a late retry has got {result:?}, and not {refusal:?}"));
         }
@@ -96,40 +116,78 @@ async fn demand_refusals(world: &World, appends: &[Append]) {
     }
 }
 
-async fn no_retry_runs_again_after_hours_or_days() -> Rc<World> {
+async fn a_retry_gets_its_response_and_a_queued_command_runs_after_hours_and_days() -> Rc<World> {
     let world = World::serving(Scenario { key_window: WINDOW, ..Scenario::plain(3) }).await;
-    let expired = expired_appends(&world).await;
-    let recent = append_with_each_key(&world).await;
+    let sent = append_with_each_key(&world).await;
+    let queued = [(); 3].map(|()| queue_with_each_key(&world));
+    sleep(2 * WINDOW).await;
 
-    for time in [5 * HOUR, 72 * HOUR] {
+    for (time, queued) in [Duration::ZERO, 5 * HOUR, 72 * HOUR].into_iter().zip(queued) {
         world.outage(time);
         join_all([0, 1, 2].map(|node| world.serves(node))).await;
-        demand_refusals(&world, &expired).await;
-
-        // An outage prolongs the window, so these can still get their first responses.
-        for append in &recent {
-            let error = append.send(&world).await.err().filter(|error| !is_forgotten(error));
-            assert!(error.is_none(), "{error:?}");
+        for appends in [&sent, &queued, &queued] {
+            demand_responses(&world, appends).await;
         }
     }
     world
 }
 
-async fn a_full_disk_keeps_opaque_keys_for_their_minimum() -> Rc<World> {
-    let minimum = 2 * WINDOW + RECOVERY;
-    let world = World::serving(Scenario {
-        faults: vec![faults::Kind::FullDisk],
-        key_window: WINDOW,
-        opaque_keys_min: Some(minimum),
-        ..Scenario::plain(1)
-    })
-    .await;
+async fn no_retry_runs_again_after_its_day() -> Rc<World> {
+    let scenario = Scenario { key_window: WINDOW, keys_kept: Some(DAY), ..Scenario::plain(3) };
+    let world = World::serving(scenario).await;
+    let appends = append_with_each_key(&world).await;
+    sleep(DAY - WINDOW).await;
+    demand_responses(&world, &appends).await;
+    await_eviction(&world, &appends, RECOVERY).await;
+
+    world.outage(72 * HOUR);
+    join_all([0, 1, 2].map(|node| world.serves(node))).await;
+    demand_refusals(&world, &appends).await;
+    world
+}
+
+fn with_a_small_disk(nodes: usize, keys_kept: Option<Duration>) -> Scenario {
+    let faults = vec![faults::Kind::FullDisk];
+    Scenario { faults, key_window: WINDOW, keys_kept, ..Scenario::plain(nodes) }
+}
+
+fn fill_disk(world: &World, node: usize) {
+    world.trouble(node, OnNode::Full(kernel::volume_bytes(node) + RESERVE_BYTES * 3 / 4));
+}
+
+async fn a_full_room_gives_way_to_rows_and_keeps_the_window() -> Rc<World> {
+    let world = World::serving(with_a_small_disk(3, None)).await;
+    let old = append_with_each_key(&world).await;
+    let [_, follower, other] = world.roles();
+    fill_disk(&world, follower);
+    sleep(3 * WINDOW).await;
+    demand_responses(&world, &old).await;
+    fill_disk(&world, other);
+    await_eviction(&world, &old, 3 * RECOVERY).await;
+
+    let client = World::client_of(world.nodes_shuffled(), CLIENT_PORT, RECOVERY);
+    let delete = scraps::command(1, 0, 0);
+    let first = scraps::send(&world, &client, &delete).await.unwrap_or_else(|error| fail(error));
+    sleep(WINDOW / 2).await;
+    assert_eq!(scraps::send(&world, &client, &delete).await.ok(), Some(first));
+
+    // More room moves no horizon back.
+    world.heal();
+    let has_room = async || clients::append(&world, &client, BOOK).await;
+    world.within(RECOVERY, "the disk has room", has_room).await;
+    demand_refusals(&world, &old).await;
+    world
+}
+
+async fn a_full_disk_keeps_opaque_keys_for_their_day() -> Rc<World> {
+    let day = 2 * WINDOW + 3 * RECOVERY;
+    let world = World::serving(with_a_small_disk(1, Some(day))).await;
     append_with_each_key(&world).await;
-    sleep(minimum).await;
-    let protected = expired_appends(&world).await;
+    sleep(day).await;
+    let protected = append_with_each_key(&world).await;
 
     // On a full disk, each new fingerprint evicts old ones. Only a delete can run there.
-    world.trouble(0, OnNode::Full(kernel::volume_bytes(0) + RESERVE_BYTES * 3 / 4));
+    fill_disk(&world, 0);
     let client = World::client_of([0], CLIENT_PORT, RECOVERY);
     let has_evicted = async || {
         let delete = Call { kind: Kind::Command { key: opaque_key() }, ..scraps::command(1, 0, 0) };
@@ -137,7 +195,7 @@ async fn a_full_disk_keeps_opaque_keys_for_their_minimum() -> Rc<World> {
         observer::reached(0, Mark::FingerprintEvicted).is_some()
     };
     world.within(RECOVERY, "the oldest keys are evicted", has_evicted).await;
-    demand_refusals(&world, &protected).await;
+    await_eviction(&world, &protected, 2 * RECOVERY).await;
     world
 }
 
@@ -173,7 +231,10 @@ async fn no_retry_charges_twice_after_a_recovery() -> Rc<World> {
     for (purchase, _) in &kept {
         assert!(customer.send(purchase).await.expect("its response is kept").replayed);
     }
-    // An opaque key runs again. The record fails unless its charge has the same key as before.
+    assert_eq!(customer.check().await, 0);
+    // An opaque key runs again, and gets another seat. The record fails unless its charge has the
+    // same key as before.
+    customer.buy(new_key()).await;
     for (purchase, has_time) in &lost {
         match customer.send(purchase).await {
             Ok(_) if *has_time => fail("a lost command with a UUIDv7 has run again"),

@@ -258,7 +258,9 @@ impl Stage {
         let names = ["kvstore-wasm", "lock", "queue"];
         let wasm = names.map(module_wasm);
         let modules = [0, 1, 2].map(|at| file(names[at], &wasm[at]));
-        let limits = window.map(|it| format!("idempotency_window_ms = {}", it.as_millis()));
+        let limits = window.map(|it| it.as_millis());
+        let limits =
+            limits.map(|ms| format!("idempotency_window_ms = {ms}\nidempotency_keep_ms = {ms}"));
         let setup = Setup {
             raft: Some(DEFAULT_TIMINGS),
             limits: limits.as_deref().unwrap_or_default(),

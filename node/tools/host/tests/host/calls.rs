@@ -54,15 +54,14 @@ fn a_module_gets_claims_and_the_metadata_that_it_declares() {
 }
 
 #[test]
-fn a_response_is_remembered_for_its_window_and_its_key_for_longer() {
+fn a_response_is_remembered_for_a_day_and_its_key_for_longer() {
     let host = &mut host_with([Tape::default().wasm()]);
     let put = Call { key: "k".into(), ..tape("Put", "a=1") };
-    let window_ms = host.view().limits().idempotency_window_ms;
-    for (ms, replayed) in [(0, false), (window_ms - 1_000, true)] {
+    for (ms, replayed) in [(0, false), (24 * 3_600_000 - 1_000, true)] {
         host.advance(ms).unwrap();
         assert_eq!(host.call(&put).unwrap().replayed, replayed, "{ms}");
     }
-    host.advance(2_000).unwrap();
+    host.advance(3_000).unwrap();
     assert_eq!(host.call(&put).unwrap().outcome, Outcome::Refused(Refusal::ResponseForgotten));
 
     fails(host.call(&Call { key: "k".repeat(129), ..put }), "at most 128 bytes");

@@ -73,7 +73,8 @@ function abandon(ctx: Context, number: number): void {
 
 function cancel(ctx: Context, number: number): void {
   const seat = find(ctx, number, State.CANCELLING);
-  payments.delete("/charges").segment(seat.charge).send(ctx, cancelled, number);
+  const cancellation = payments.delete("/charges").segment(seat.charge);
+  cancellation.name(`cancel-${number}`).send(ctx, cancelled, number);
 }
 
 export const cancelled = handler("cancelled", value.u32, (ctx, number, { answer }) => {

@@ -9,7 +9,7 @@ const project = fileURLToPath(new URL("..", import.meta.url));
 const RIGHT = "    abandon(ctx, number);";
 
 test.each([
-  ["charged twice", 'payments.post("/charges").send(ctx, charged, number);'],
+  ["charged twice", 'payments.post("/charges").name("again").send(ctx, charged, number);'],
   ["charged, but is not booked", "release(ctx, seat);"],
 ])("the search finds a seat that may be %s", (words, wrong) => {
   fs.mkdirSync(`${project}dist`, { recursive: true });

@@ -74,9 +74,12 @@ pub(super) fn send([of, handler, tag, _]: &Arguments) -> Result {
         effect.handler = handler.name.into();
         effect.tag = Stored::new(tag)?.to_stored().into();
     }
-    Js::text(&match of.optional("key", Js::to_text)? {
-        Some(key) => dynamic::send_keyed(effect, &key)?,
-        None => dynamic::send(effect)?,
+    Js::text(&match (of.optional("key", Js::to_text)?, of.optional("name", Js::to_text)?) {
+        (Some(key), _) => dynamic::send_keyed(effect, &key)?,
+        (None, Some(name)) => dynamic::send(Effect { name, ..effect })?,
+        (None, None) => {
+            return Err(type_error("this effect needs a name, such as .name(`pay-${payee}`)"));
+        }
     })
 }
 

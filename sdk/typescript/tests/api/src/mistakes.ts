@@ -41,7 +41,7 @@ export const mistakes: Scripts = {
   returning(ctx, kind) {
     if (kind === "timer") once.set(ctx, 0);
     else if (kind === "timers") each.set(ctx, 1, 0);
-    else payments.get("/").send(ctx, answered, null);
+    else payments.get("/").name("a").send(ctx, answered, null);
   },
   reuse(ctx) {
     const steps: ((request: HttpRequest) => unknown)[] = [
@@ -53,7 +53,7 @@ export const mistakes: Scripts = {
       (it) => it.json(1),
     ];
     return steps.flatMap((step) => {
-      const cards = payments.delete("/cards");
+      const cards = payments.delete("/cards").name("cards");
       step(cards);
       const send = [() => cards.send(ctx, answered, null), () => cards.sendAndForget(ctx)];
       return [() => step(cards), ...send].map(caught);

@@ -34,13 +34,19 @@ export const outside: Scripts = {
   charge(ctx, card) {
     let request = payments.post("/cards").segment(card).path("/charges").query("for", card);
     request = request.header("X-Try", "1").header("x-try", "2").form({ card, cents: "5" });
-    return request.send(ctx, charged, { id: 7n });
+    return request.name("charge").send(ctx, charged, { id: 7n });
   },
   notify: (ctx, text) => payments.put("/mail").json({ text }).key("mail-1").sendAndForget(ctx),
   dropCard: (ctx, card) =>
-    payments.delete("/cards?v=2").segment(card).path("/all").query("a", "b").sendAndForget(ctx),
+    payments
+      .delete("/cards?v=2")
+      .name(card)
+      .segment(card)
+      .path("/all")
+      .query("a", "b")
+      .sendAndForget(ctx),
   withdraw: (ctx, key) => payments.withdraw(ctx, key),
-  remote: (ctx, name) => locks.grpc(Lock.acquire, { name }).send(ctx, acquired, name),
+  remote: (ctx, name) => locks.grpc(Lock.acquire, { name }).name("lock").send(ctx, acquired, name),
 };
 
 /** After a mail with the text "show", it fails with all that it sees. */

@@ -8,10 +8,10 @@ use balsa_protocol::limits::{ANSWERS_MAX, DROP_BYTES_MAX, DROP_ROWS_MAX};
 use bytes::Bytes;
 use prost::Message;
 
-use super::Fate;
 use super::answers::Step;
 use super::intents::retried;
 use super::outbox::{page, paused_ms};
+use super::{Fate, has_request};
 use crate::command::Reply;
 use crate::state_machine::digest::Fold;
 use crate::state_machine::versions::Feature;
@@ -31,8 +31,10 @@ impl StateMachine {
         fold: &mut Fold,
     ) -> Result<Reply, HostFault> {
         let (mut step, state) = (self.step(context, change.bounded), change.state());
+        let is_confirmed = change.is_confirmed && self.view.progress.has(Feature::NamedEffects);
         // The leader ends the back-off of a waiting effect without an entry.
-        if !change.drop && matches!(state, EffectState::Waiting | EffectState::Unknown) {
+        let is_leaders = state == EffectState::Waiting && !is_confirmed;
+        if !change.drop && (is_leaders || state == EffectState::Unknown) {
             return Ok(step.reply(None));
         }
         let (outbox, mut after) =
@@ -46,7 +48,11 @@ impl StateMachine {
             let needs_operator =
                 row.is_in_doubt && (change.proposed_by.is_empty() || context.is_none());
             if !needs_operator && (change.module.is_empty() || change.module == row.module) {
-                self.change_effect(&row, change.drop, &mut step)?;
+                if is_confirmed && has_request(&row) && !self.view.is_dropped(&row.module) {
+                    self.wait_again(&row, true, &step)?;
+                } else {
+                    self.change_effect(&row, change.drop, &mut step)?;
+                }
                 step.count += 1;
                 self.merge(fold)?;
             }
@@ -74,15 +80,24 @@ impl StateMachine {
             }
             (true, _) => self.end_effect(stored, row, Fate::Dropped),
             (false, true) if !stored.is_in_doubt => self.handle(stored, row, step),
-            (false, _) => {
-                // The operator vouches that the target has not acted on one that was in doubt.
-                let row = pb::Effect { is_certain: row.is_certain || stored.is_in_doubt, ..row };
-                let row = retried(row, step.context.map_or(0, |entry| entry.index));
-                let mut row = pb::Effect { response: None, reason: String::new(), ..row };
-                row.excerpt.clear();
-                self.move_effect(stored, &mut row, EffectState::Waiting)
-            }
+            // The operator vouches that the target has not acted on one that was in doubt.
+            (false, _) => self.wait_again(stored, row.is_certain || stored.is_in_doubt, step),
         }
+    }
+
+    /// Lets an effect wait at the end of its queue. With `is_new`, it counts as never sent.
+    fn wait_again(
+        &mut self,
+        stored: &pb::Effect,
+        is_new: bool,
+        step: &Step,
+    ) -> Result<(), HostFault> {
+        let row = pb::Effect { is_in_doubt: false, is_certain: is_new, ..stored.clone() };
+        let row = retried(row, step.context.map_or(0, |entry| entry.index));
+        let mut row = pb::Effect { response: None, reason: String::new(), ..row };
+        row.excerpt.clear();
+        self.remove_effect(stored)?;
+        self.push_effect(&mut row, EffectState::Waiting).map(drop)
     }
 
     /// Keeps the leader from running the handlers of a skipped entry again: they may stop every

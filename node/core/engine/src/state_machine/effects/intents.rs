@@ -57,6 +57,23 @@ impl View {
         }
     }
 
+    /// From when on an effect may have reached its target, if an operator retries it now.
+    pub fn arrival_before_retry_ms(&self, row: &pb::Effect) -> Option<u64> {
+        // An operator's retry of an effect in doubt already is an approval.
+        if !super::has_request(row) || row.is_in_doubt {
+            return None;
+        }
+        if row.state() != EffectState::Waiting {
+            return (!row.is_certain).then(|| row.repeats_ms.unwrap_or(row.time_ms));
+        }
+        match self.departure(row) {
+            Departure::Never => None,
+            Departure::Unlogged { since_ms, .. } | Departure::Possible { since_ms } => {
+                Some(since_ms)
+            }
+        }
+    }
+
     /// From when on the cluster before a restore may have given this response to its handler.
     pub(in crate::state_machine) fn handled_since(&self, row: &pb::Effect) -> Option<u64> {
         row.response.as_ref()?;

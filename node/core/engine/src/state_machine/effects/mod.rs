@@ -78,6 +78,12 @@ impl EffectEvent {
     }
 }
 
+/// Whether a stored effect can still be sent.
+fn has_request(row: &pb::Effect) -> bool {
+    let is_unanswered = row.state() == pb::EffectState::Waiting || row.is_in_doubt;
+    !row.is_withdrawn && (is_unanswered || row.handler.is_empty())
+}
+
 /// The method and the path stay, for operators.
 fn without_request(row: pb::Effect) -> pb::Effect {
     pb::Effect { headers: Vec::new(), body: Bytes::new(), ..row }

@@ -12,8 +12,8 @@
 //! Commands name the index at which it was opened, so a sequence that is opened again is another
 //! one. A restore may have lost commands, so it ends all sequences.
 //!
-//! **Room.** Each sequence has its own room for replies. A reply that does not fit is kept like
-//! that of an opaque key, for the window, and the row only notes that the command has succeeded.
+//! **Room.** Each sequence has its own room for replies. A reply that does not fit is kept in the
+//! table of the window, and the row only notes that the command has succeeded.
 //! The number of sequences is limited, in all and for each caller.
 
 mod eviction;
@@ -28,6 +28,7 @@ use self::eviction::{EVERYONE, Rank, Summary};
 pub use self::key::{Place, SequenceKey};
 use super::rows::{corrupt, decode, load};
 use super::sessions::{KeyLookup, Slot};
+use super::trimming::Erasure;
 use super::{StateMachine, View};
 use crate::command::{Outcome, Refusal, Reply};
 use crate::policy::Caller;
@@ -43,6 +44,8 @@ const OF_A_CALLER_MAX: u64 = 256;
 const ANONYMOUS_MAX: u64 = SEQUENCES_MAX / 2;
 /// For the replies of one sequence.
 const REPLY_BYTES_MAX: usize = 16 << 10;
+/// Sequences that one entry deletes or changes.
+const ROWS_MAX: usize = 256;
 /// Sequences are deleted at ticks, and at every so many entries.
 pub(super) const EXPIRY_EVERY: u64 = 64;
 
@@ -263,7 +266,11 @@ impl StateMachine {
         let mut expired = Vec::new();
         self.txn.scan(&start, Some(&end), false, &mut |key, _| {
             expired.push(key.to_vec());
-            if expired.len() < 256 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if expired.len() < ROWS_MAX {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
         })?;
 
         for key in expired {
@@ -273,6 +280,29 @@ impl StateMachine {
             self.delete_sequence(owner, id)?;
         }
         Ok(())
+    }
+
+    /// Drops the responses in some sequences. Returns the erasure if further sequences are left.
+    pub(super) fn erase_in_sequences(
+        &mut self,
+        Erasure { index, next }: Erasure,
+    ) -> Result<Option<Erasure>, HostFault> {
+        let ((start, end), mut rows) = (keys::sequences(), Vec::new());
+        self.txn.scan(&start.max(next), Some(&end), false, &mut |key, row| {
+            rows.push((key.to_vec(), decode::<Row>(row)));
+            if rows.len() > ROWS_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+
+        let next = rows.drain(ROWS_MAX.min(rows.len())..).next().map(|(key, _)| key);
+        for (key, row) in rows {
+            let mut row = row?;
+            for reply in row.replies.iter_mut().filter(|reply| reply.index < index) {
+                let outcome = reply.outcome.take();
+                reply.outcome = outcome.filter(tells_of_success).map(|_| only_success());
+            }
+            self.txn.put(key, row.encode_to_vec());
+        }
+        Ok(next.map(|next| Erasure { index, next }))
     }
 
     /// Whether a sequence that was opened at this log index is from before the last restore.
@@ -341,6 +371,10 @@ impl StateMachine {
 /// What a row keeps of a command that has succeeded, if the response does not fit.
 fn only_success() -> pb::Outcome {
     (&Outcome::Refused(Refusal::ResponseForgotten)).into()
+}
+
+fn tells_of_success(outcome: &pb::Outcome) -> bool {
+    matches!(outcome.kind, Some(pb::outcome::Kind::Ok(_))) || *outcome == only_success()
 }
 
 fn has_whole_outcome(reply: &pb::Session) -> bool {

@@ -4,14 +4,14 @@
 //!
 //! ```text
 //! key     12 bytes   hash of the module, the method and the idempotency key
-//! value    6 bytes   log time of the command; the response is in a pack of that time
+//! value    6 bytes   time of the command; the response is in a pack of that time
 //!          6 bytes   hash of the caller
 //!          6 bytes   hash of the request
 //! ```
 //!
-//! After the window, another caller may use the same idempotency key. The first caller's
-//! fingerprint then moves to a row whose key also covers that caller. So a new idempotency key costs
-//! one lookup, however many callers there are.
+//! If another caller uses the same idempotency key, the first caller's fingerprint moves to a row
+//! whose key also covers that caller. So a new idempotency key costs one lookup, however many
+//! callers there are.
 //!
 //! **Eviction.** Fingerprints stay until their room is full. Then each new one looks at the next few
 //! rows in the order of their hashes, and deletes the oldest of those. So eviction needs no second
@@ -20,7 +20,7 @@
 
 use std::ops::{ControlFlow, RangeInclusive};
 
-use balsa_protocol::limits::{KEY_AHEAD_MAX_MS, OPAQUE_KEYS_MIN_MS, Replicated};
+use balsa_protocol::limits::{IDEMPOTENCY_KEEP_MS, KEY_AHEAD_MAX_MS, Replicated};
 use prost::Message;
 
 use super::shares::Usage;
@@ -46,9 +46,9 @@ pub(in crate::state_machine) struct Fingerprints {
     /// Differs between unrelated clusters, and survives a restore.
     #[prost(bytes = "vec", tag = "1")]
     salt: Vec<u8>,
-    /// The minimum if no setting names one. 0 in an upgraded cluster, which keeps its window.
+    /// The minimum if no setting names one. In apply version 14, an upgraded cluster has 0.
     #[prost(uint64, tag = "2")]
-    default_min_ms: u64,
+    pub(super) default_min_ms: u64,
     /// Older fingerprints may be evicted. A longer minimum does not move this time back.
     #[prost(uint64, tag = "3")]
     protected_from_ms: u64,
@@ -82,7 +82,7 @@ pub(super) struct Print {
 
 impl Fingerprints {
     pub(in crate::state_machine) fn new(salt: [u8; 32], is_new_cluster: bool) -> Self {
-        let default_min_ms = if is_new_cluster { OPAQUE_KEYS_MIN_MS } else { 0 };
+        let default_min_ms = if is_new_cluster { IDEMPOTENCY_KEEP_MS } else { 0 };
         Self { salt: salt.into(), default_min_ms, ..Self::default() }
     }
 
@@ -98,7 +98,7 @@ impl Fingerprints {
 
     /// For how long a fingerprint is protected.
     pub(super) fn min_ms(&self, limits: &Replicated) -> u64 {
-        let set_ms = Some(limits.opaque_keys_min_ms).filter(|ms| *ms > 0);
+        let set_ms = Some(limits.idempotency_keep_ms).filter(|ms| *ms > 0);
         set_ms.unwrap_or(self.default_min_ms).max(limits.idempotency_window_ms)
     }
 
@@ -219,7 +219,7 @@ pub(super) fn time_tag(time_ms: u64) -> Tag {
     *time_ms.to_be_bytes().last_chunk().expect("a tag is shorter than a time")
 }
 
-fn time_of(tag: &Tag) -> u64 {
+pub(super) fn time_of(tag: &Tag) -> u64 {
     tag.iter().fold(0, |time, byte| time << 8 | u64::from(*byte))
 }
 

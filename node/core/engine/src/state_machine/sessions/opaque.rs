@@ -1,4 +1,4 @@
-//! Opaque keys from apply version 14 on: a success is remembered beyond the window.
+//! Opaque keys in apply version 14: a success is remembered beyond the window.
 //!
 //! A success leaves a [fingerprint](super::fingerprints), which gives the key the time that a UUIDv7
 //! has by itself. So a small response goes into the [pack](super::packs) of that time, and expires
@@ -9,9 +9,8 @@
 use balsa_protocol::command as pb;
 use balsa_protocol::limits::Replicated;
 
-use super::fingerprints::{EVICTED_PER_STEP, Fingerprint, Fingerprints, Print, tag};
+use super::fingerprints::{EVICTED_PER_STEP, Fingerprint, Fingerprints, Print};
 use super::packs::Place;
-use super::shares::Share;
 use super::{Address, Attempt, EVICTED_PER_TICK, KeyLookup, Sessions, Slot};
 use crate::command::Refusal;
 use crate::fail_point::FailPoint;
@@ -20,13 +19,6 @@ use crate::state_machine::rows::decode;
 use crate::state_machine::{Progress, SequenceKey};
 use crate::storage::Txn;
 use crate::wasm::HostFault;
-
-/// The place for the fingerprint of a new key.
-#[derive(Debug)]
-pub(super) struct Reserved {
-    print: Print,
-    share: Option<Share>,
-}
 
 impl Sessions {
     /// Whether an attempt is to run whose key has no row of its own. If so, `slot` gets the place
@@ -46,21 +38,11 @@ impl Sessions {
         }
         if let Some(own) = all.own(txn, &print)?.filter(|_| !FailPoint::LateRetryRuns.is_on()) {
             Mark::LateRetryRefused.note();
-            let is_same = slot.hashes().into_iter().flatten().any(|hash| tag(&hash) == own.request);
-            return Ok(Some(KeyLookup::Refused(match (is_same, slot.has_turn) {
-                (false, _) => Refusal::KeyReused,
-                (true, false) => Refusal::ResponseForgotten,
-                // The client would take this success for that of the whole stream.
-                (true, true) => Refusal::KeyForgotten,
-            })));
+            return Ok(Some(slot.verdict_without_response(slot.has_request(own.request))));
         }
 
-        let share = all.share(txn, limits, print.caller, self.now_ms)?;
-        if share.as_ref().is_some_and(|share| !all.admits(limits, share)) {
-            return Ok(Some(KeyLookup::Refused(Refusal::OpaqueKeysFull)));
-        }
-        slot.reserved = Some(Box::new(Reserved { print, share }));
-        Ok(None)
+        slot.reserved = all.reserve(txn, limits, print, self.now_ms)?;
+        Ok(slot.reserved.is_none().then_some(KeyLookup::Refused(Refusal::OpaqueKeysFull)))
     }
 
     /// The session of a key without a row of its own, if it has succeeded within the window.
@@ -99,12 +81,7 @@ impl Sessions {
         let (Some(reserved), Some(all)) = (slot.reserved.take(), &mut progress.fingerprints) else {
             return Ok(());
         };
-        let Reserved { print, share } = *reserved;
-        let request = tag(&slot.canonical_hash.unwrap_or(slot.request_hash));
-        all.add(txn, &print, Fingerprint { time_ms, caller: print.caller, request })?;
-        if let Some(share) = share {
-            all.charge(txn, limits, share, time_ms);
-        }
+        all.fill(txn, limits, *reserved, slot.request_tag(), time_ms)?;
 
         let is_disk_full = slot.room.is_limited();
         if all.bytes > limits.opaque_keys_bytes || is_disk_full {

@@ -22,9 +22,9 @@ use crate::storage::Txn;
 use crate::storage::keys::{self, Key};
 use crate::wasm::HostFault;
 
-const PERIOD_MS: u64 = 100;
+pub(super) const PERIOD_MS: u64 = 100;
 /// With its key, a pack fits into a page of 4 KiB. Only a single outcome makes it larger.
-const PACK_BYTES: usize = 4000;
+pub(super) const PACK_BYTES: usize = 4000;
 /// A period stays in memory for one to two times this much log time after its last use.
 const IDLE_MS: u64 = 5_000;
 /// One with this many packs, as of a long stream, stays: commands would wait while it is read.

@@ -10,7 +10,9 @@ use std::ops::RangeInclusive;
 use balsa_protocol::limits::Replicated;
 use prost::Message;
 
-use super::fingerprints::{FINGERPRINT_BYTES, Fingerprints, Tag, row_bytes, time_tag};
+use super::fingerprints::{
+    FINGERPRINT_BYTES, Fingerprint, Fingerprints, Print, Tag, row_bytes, time_tag,
+};
 use crate::state_machine::rows::decode;
 use crate::storage::Txn;
 use crate::storage::keys::Key;
@@ -19,11 +21,11 @@ use crate::wasm::HostFault;
 /// How many times the free room one caller may use.
 const SHARE_OF_FREE: u64 = 8;
 /// The minimum is counted in so many slots: hours, by default.
-const SLOTS: u64 = 24;
+pub(super) const SLOTS: u64 = 24;
 /// An outage prolongs the protection, and so needs more slots.
 const SLOTS_MAX: usize = 32;
 
-/// What protected fingerprints take of the room, oldest first.
+/// What recent fingerprints or responses take of their room, oldest first.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Usage {
     #[prost(message, repeated, tag = "1")]
@@ -43,11 +45,18 @@ struct Slot {
 
 /// The usage of one caller, as a command finds it.
 #[derive(Debug)]
-pub(super) struct Share {
+struct Share {
     row: Vec<u8>,
     /// What that row takes of the room.
     stored_bytes: u64,
     usage: Usage,
+}
+
+/// The place for the fingerprint of a new key.
+#[derive(Debug)]
+pub(super) struct Reserved {
+    print: Print,
+    share: Option<Share>,
 }
 
 /// The room for opaque idempotency keys, for operators.
@@ -57,12 +66,14 @@ pub struct OpaqueKeys {
     pub min_ms: u64,
     /// What all remembered keys take of the room.
     pub bytes: u64,
+    /// The room.
+    pub bytes_max: u64,
     /// When new keys can be rejected, if they keep arriving at their recent rate. 0: now.
     pub full_in_ms: Option<u64>,
 }
 
 impl Usage {
-    fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         self.slots.iter().map(|slot| slot.bytes).sum()
     }
 
@@ -75,7 +86,7 @@ impl Usage {
         self.slots.last_mut().filter(|slot| time_ms < slot.first_ms.saturating_add(slot_ms))
     }
 
-    fn add(&mut self, time_ms: u64, slot_ms: u64, bytes: u64) {
+    pub(super) fn add(&mut self, time_ms: u64, slot_ms: u64, bytes: u64) {
         if let Some(slot) = self.open_slot(time_ms, slot_ms) {
             slot.last_ms = slot.last_ms.max(time_ms);
             slot.bytes += bytes;
@@ -119,9 +130,38 @@ impl Usage {
 }
 
 impl Fingerprints {
-    /// The share of a caller. `None` if the minimum is only the window: `idempotency_keys` then
+    /// The place for a new fingerprint. `None` if its caller has used up its share.
+    pub(super) fn reserve(
+        &self,
+        txn: &Txn,
+        limits: &Replicated,
+        print: Print,
+        now_ms: u64,
+    ) -> Result<Option<Box<Reserved>>, HostFault> {
+        let share = self.share(txn, limits, print.caller, now_ms)?;
+        let is_admitted = share.as_ref().is_none_or(|share| self.admits(limits, share));
+        Ok(is_admitted.then(|| Box::new(Reserved { print, share })))
+    }
+
+    /// Stores the fingerprint of a command that has succeeded.
+    pub(super) fn fill(
+        &mut self,
+        txn: &mut Txn,
+        limits: &Replicated,
+        Reserved { print, share }: Reserved,
+        request: Tag,
+        time_ms: u64,
+    ) -> Result<(), HostFault> {
+        self.add(txn, &print, Fingerprint { time_ms, caller: print.caller, request })?;
+        if let Some(share) = share {
+            self.charge(txn, limits, share, time_ms);
+        }
+        Ok(())
+    }
+
+    /// The share of a caller. `None` if the minimum is only the window: the room of the window then
     /// limits the protected fingerprints.
-    pub(super) fn share(
+    fn share(
         &self,
         txn: &Txn,
         limits: &Replicated,
@@ -142,19 +182,13 @@ impl Fingerprints {
     }
 
     /// Whether the caller with this share may add a fingerprint.
-    pub(super) fn admits(&self, limits: &Replicated, share: &Share) -> bool {
+    fn admits(&self, limits: &Replicated, share: &Share) -> bool {
         let free = limits.opaque_keys_bytes.saturating_sub(self.usage.bytes());
         share.usage.bytes() < free.saturating_mul(SHARE_OF_FREE)
     }
 
     /// Counts a new fingerprint against the share of its caller.
-    pub(super) fn charge(
-        &mut self,
-        txn: &mut Txn,
-        limits: &Replicated,
-        share: Share,
-        time_ms: u64,
-    ) {
+    fn charge(&mut self, txn: &mut Txn, limits: &Replicated, share: Share, time_ms: u64) {
         let Share { row, stored_bytes, mut usage } = share;
         let slot_ms = self.min_ms(limits) / SLOTS;
         // A new slot also pays for its part of the caller's row.
@@ -174,7 +208,7 @@ impl Fingerprints {
         let of_one_caller = (limits.opaque_keys_bytes * SHARE_OF_FREE).div_ceil(SHARE_OF_FREE + 1);
         let can_reject = min_ms > limits.idempotency_window_ms;
         let full_in_ms = self.usage.reaches(of_one_caller, min_ms, now_ms).filter(|_| can_reject);
-        OpaqueKeys { min_ms, bytes: self.bytes, full_in_ms }
+        OpaqueKeys { min_ms, bytes: self.bytes, bytes_max: limits.opaque_keys_bytes, full_in_ms }
     }
 }
 

@@ -29,6 +29,17 @@ pub fn key_in_stream(key: &str, number: u64) -> String {
     [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]].join("-")
 }
 
+/// The place of command `number` in a stream with this `key`, or 0 if that key is no UUIDv7.
+///
+/// The [keys](key_in_stream) of a stream look random, and all have one time. Places count up, so the
+/// state can store the keys of neighbours together. Each attempt of a command has the same place.
+pub fn place_in_stream(key: &str, caller: &str, number: u64) -> u64 {
+    let Some(id) = uuid_v7(key) else { return 0 };
+    let hash = blake3::Hasher::new().update(&id).update(caller.as_bytes()).finalize();
+    let random = u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("it has 32 bytes"));
+    (random << 16 >> 2 | 1 << 62).wrapping_add(number)
+}
+
 /// When the UUIDv7 was made, if `key` is one in double quotes, or the [`key_in_stream`] of that.
 pub fn quoted_key_ms(key: &str) -> Option<u64> {
     let (id, rest) = key.strip_prefix('"')?.split_once('"')?;

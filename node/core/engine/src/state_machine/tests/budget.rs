@@ -52,19 +52,45 @@ fn large_replies_get_half_of_the_budget_and_keys_the_rest_until_they_expire() {
         for key in 0..10 {
             assert_eq!(shop.refusal(0, tape_call("Put", &large, &key.to_string())), None);
         }
-        let before = shop.machine.progress().session_bytes;
+        let before = shop.machine.progress().key_bytes();
         assert_eq!(shop.put_until_refused(&large), Some((2, Refusal::ReplyTooLarge)));
-        let (count, why) = shop.put_until_refused("b=1").unwrap();
+        let (count, why) = shop.put_until_refused(&format!("b={:030}", 1)).unwrap();
         assert!(count > 100 && why == Refusal::KeysFull, "{count}, {why:?}");
-        assert!(shop.machine.progress().session_bytes - before <= BUDGET_BYTES);
+        assert!(shop.machine.progress().key_bytes() - before <= BUDGET_BYTES);
         assert_eq!(shop.refusal(BUDGET_BYTES, tape_call("Put", "b=2", "")), None);
-        for _ in 0..7 {
-            shop.now_ms += 20_000;
+        for _ in 0..62 {
+            shop.now_ms += 2_000;
             shop.enter_within(BUDGET_BYTES, Kind::Tick(pb::Tick {}));
         }
-        assert_eq!(shop.put_until_refused(&large), Some((2, Refusal::ReplyTooLarge)));
+        // The first replies are old now, and give their place to new ones.
+        assert_eq!(shop.put_until_refused(&large), Some((10, Refusal::ReplyTooLarge)));
+        assert!(shop.machine.progress().key_bytes() - before <= BUDGET_BYTES);
         let deleted = shop.enter_within(BUDGET_BYTES, tape_call("Delete", &large, "key"));
         assert!(matches!(deleted, Outcome::Ok(value) if value.len() > 5000));
+    });
+}
+
+#[test]
+fn opaque_keys_leave_the_budget_to_deletes_and_to_a_hotfix() {
+    with_shop(|shop| {
+        shop.activate("tape", &Tape::default().wasm(), None);
+        shop.enter(tape_call("Put", "b=1", ""));
+        let stored = [0, 1, 2, 3].map(|round| {
+            let put = |at: u32| tape_call("Put", "b=1", &format!("order-{round}-{at}"));
+            let stored =
+                (0..).take_while(|at| shop.refusal(BUDGET_BYTES, put(*at)).is_none()).count();
+            for _ in 0..62 {
+                shop.now_ms += 2_000;
+                shop.enter_within(BUDGET_BYTES, Kind::Tick(pb::Tick {}));
+            }
+            stored
+        });
+        assert!(stored[0] > 200 && stored[3] == 0, "{stored:?}");
+
+        assert_eq!(shop.refusal(BUDGET_BYTES, tape_call("Delete", "b", "order-17")), None);
+        for kind in install("fix", &Tape { service: "Fix", ..Tape::default() }.wasm(), 0) {
+            assert_eq!(shop.refusal(BUDGET_BYTES, kind), None);
+        }
     });
 }
 

@@ -1,11 +1,11 @@
-//! Retries of opaque keys after the window, and the room for their fingerprints.
+//! Apply version 14: retries of opaque keys after the window, and the room for their fingerprints.
 
 use std::ops::ControlFlow;
 
 use balsa_protocol::command::{self as pb, command::Kind};
-use balsa_protocol::limits::{OPAQUE_KEYS_MIN_MS, Replicated};
+use balsa_protocol::limits::{IDEMPOTENCY_KEEP_MS, Replicated};
 
-use crate::command::{APPLY_VERSION, Outcome, Refusal};
+use crate::command::{Outcome, Refusal};
 use crate::state_machine::OpaqueKeys;
 use crate::testing::harness::{apply, called_by, command, open};
 use crate::testing::on_a_wasm_thread;
@@ -14,7 +14,7 @@ use crate::testing::sim_disk::SimDisk;
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
-const UPGRADE: Kind = Kind::UseVersion(pb::UseVersion { apply_version: APPLY_VERSION });
+const UPGRADE: Kind = Kind::UseVersion(pb::UseVersion { apply_version: 14 });
 const SUCCEEDED: Outcome = Outcome::Refused(Refusal::ResponseForgotten);
 const FULL: Outcome = Outcome::Refused(Refusal::OpaqueKeysFull);
 /// For about 500 keys.
@@ -29,9 +29,9 @@ fn is_ok(outcome: &Outcome) -> bool {
 }
 
 impl Shop {
-    fn upgrade_with(&mut self, opaque_keys_min_ms: u64, opaque_keys_bytes: u64) {
+    fn upgrade_with(&mut self, idempotency_keep_ms: u64, opaque_keys_bytes: u64) {
         self.enter(UPGRADE);
-        let limits = Replicated { opaque_keys_min_ms, opaque_keys_bytes, ..Replicated::default() };
+        let limits = Replicated { idempotency_keep_ms, opaque_keys_bytes, ..Replicated::default() };
         self.enter(Kind::SetLimits(pb::SetLimits {
             limits: Some(limits.into()),
             ..<_>::default()
@@ -219,6 +219,6 @@ fn a_new_cluster_remembers_keys_for_a_day() {
         let mut machine = open(&SimDisk::default());
         apply(&mut machine, &[command(1, 1_000_000, UPGRADE)]).unwrap();
         let room = machine.progress().opaque_keys(&Replicated::default());
-        assert_eq!(room.unwrap().min_ms, OPAQUE_KEYS_MIN_MS);
+        assert_eq!(room.unwrap().min_ms, IDEMPOTENCY_KEEP_MS);
     });
 }

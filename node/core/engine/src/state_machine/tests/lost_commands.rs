@@ -29,7 +29,7 @@ fn key_at(time_ms: u64) -> String {
 
 impl Shop {
     /// The present state, as it is restored at `now_ms` by a machine whose clock shows `clock_ms`.
-    fn restored(&self, now_ms: u64, clock_ms: u64) -> Self {
+    pub(super) fn restored(&self, now_ms: u64, clock_ms: u64) -> Self {
         let mut machine = open(&SimDisk::default());
         transfer(&self.machine, &mut machine, 1 << 20).unwrap();
         let last = LogId { term: TERM, index: clock_ms * 1000 };
@@ -62,7 +62,7 @@ fn a_uuid_from_before_the_restore_is_refused_unless_the_backup_has_it() {
             assert_eq!(new.enter(pay(&key_at(made_ms))), LOST);
             assert_eq!(new.enter(pay(&format!("\"{}\"", key_at(made_ms)))), LOST);
             let Kind::Call(call) = pay("order-17") else { unreachable!() };
-            assert_eq!(new.enter(Kind::Call(pb::Call { received_ms: made_ms, ..call })), LOST);
+            assert_eq!(new.enter(Kind::Call(pb::Call { first_sent_ms: made_ms, ..call })), LOST);
         }
         assert_eq!(new.effect_keys(pay(&key_at(restore_ms))).len(), 1);
         assert_eq!(new.counts(), [2, 0, 0, 0]);

@@ -47,12 +47,11 @@ fn sent_by_handler(
 }
 
 #[test]
-fn a_repeated_run_has_stable_keys_only_if_neither_its_module_nor_the_sender_is_old() {
+fn versions_13_and_14_store_a_stable_key_only_if_neither_the_module_nor_the_sender_is_old() {
     on_a_wasm_thread(|| {
         let runs = [(SHOP, None), (NEW, None), (NEW, Some(SHOP)), (SHOP, Some(NEW))];
-        let after_restore =
-            runs.map(|run| sent_by_handler(Feature::StableKeys.since(), true, run).1);
-        assert_eq!(after_restore, [true, false, true, true]);
+        let stored = runs.map(|run| sent_by_handler(Feature::StableKeys.since(), true, run).0);
+        assert_eq!(stored.map(|row| row.has_stable_key), [false, true, false, false].map(Some));
 
         let (usual, is_in_doubt) = sent_by_handler(Feature::StableKeys.since(), false, runs[0]);
         assert_eq!((usual.has_stable_key, is_in_doubt), (None, false));
@@ -60,13 +59,12 @@ fn a_repeated_run_has_stable_keys_only_if_neither_its_module_nor_the_sender_is_o
 }
 
 #[test]
-fn a_row_of_version_12_stays_as_it_was_and_is_judged_by_its_module() {
+fn a_repeat_without_a_name_is_held_whichever_version_has_stored_it() {
     on_a_wasm_thread(|| {
-        for (run, expected) in
-            [((SHOP, None), true), ((NEW, None), false), ((NEW, Some(SHOP)), true)]
-        {
-            let (sent, is_in_doubt) = sent_by_handler(Feature::Repeats.since(), true, run);
-            assert_eq!((sent.has_stable_key, is_in_doubt), (None, expected), "{run:?}");
+        for version in Feature::Repeats.since()..=Feature::NamedEffects.since() {
+            let (sent, is_in_doubt) = sent_by_handler(version, true, (NEW, None));
+            let stores_stability = (13..=14).contains(&version);
+            assert_eq!((sent.has_stable_key.is_some(), is_in_doubt), (stores_stability, true));
         }
     });
 }

@@ -740,6 +740,12 @@ fn shown_row(key: &Key<'_>, value: &[u8], what: &str) -> Option<String> {
         Key::SessionPack { period_ms, number } if shown("sessions") => {
             format!("pack {number} of sessions from {period_ms}: {} bytes", value.len())
         }
+        Key::KeyPack { period_ms, number, .. } if shown("sessions") => {
+            format!("pack {number} of keys from {period_ms}: {} bytes", value.len())
+        }
+        Key::ResponsePack { first_ms, number } if shown("sessions") => {
+            format!("pack {number} of responses from {first_ms}: {} bytes", value.len())
+        }
         Key::OpaqueSession { module, method, key } if shown("sessions") => {
             let row = session(value);
             let key = String::from_utf8_lossy(key);

@@ -8,7 +8,7 @@ use balsa_protocol::limits::Replicated;
 use prost::Message;
 
 use super::super::sessions::{Attempt, KeyLookup, Sessions};
-use super::super::{Progress, StateMachine, key_in_stream};
+use super::super::{Progress, StateMachine, key_in_stream, place_in_stream};
 use crate::command::{Outcome, Refusal, Reply};
 use crate::storage::{Database, Txn};
 use crate::testing::harness::{self, allow, key_at, outcome, tape_call};
@@ -61,7 +61,8 @@ impl Replica {
 fn in_stream(kind: Kind, key: &str, number: u64) -> pb::Call {
     let Kind::Call(call) = kind else { panic!("it is a call") };
     let after = number.checked_sub(1).map(|before| key_in_stream(key, before)).unwrap_or_default();
-    pb::Call { key: key_in_stream(key, number), turn: Some(pb::Turn { after, stream: 0 }), ..call }
+    let (turn, place) = (Some(pb::Turn { after, stream: 0 }), place_in_stream(key, "", number));
+    pb::Call { key: key_in_stream(key, number), turn, place, ..call }
 }
 
 /// Sends a stream three times with faults, then once without. Returns the commands that ran.

@@ -95,6 +95,7 @@ fn inherited(
         is_scout: caller.is_scout,
         nesting: Some(Box::new(nesting)),
         cause: caller.cause.clone(),
+        uses_names: caller.uses_names,
         salt: caller.salt.clone(),
         ..Call::none()
     })

@@ -9,6 +9,7 @@
 
 mod alarm;
 mod effect;
+mod effect_key;
 pub(super) mod headers;
 mod invoke;
 mod live;

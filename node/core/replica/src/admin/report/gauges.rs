@@ -114,12 +114,13 @@ impl Report {
     fn set_storage_gauges(&self, metrics: &Metrics) {
         let (storage, view) = (&self.volume, self.applied.view());
         let progress = view.progress();
-        set(&metrics.sessions, progress.session_rows);
-        set(&metrics.sessions_size_bytes, progress.session_bytes);
-        set(&metrics.sessions_limit, progress.keys_max(view.limits()));
+        let kept = progress.kept(view.limits()).unwrap_or_default();
+        set(&metrics.sessions, progress.session_rows + kept.keys);
+        set(&metrics.sessions_size_bytes, progress.key_bytes());
+        set(&metrics.sessions_limit_bytes, kept.bytes_max);
         let opaque = progress.opaque_keys(view.limits()).unwrap_or_default();
         set(&metrics.opaque_keys_size_bytes, opaque.bytes);
-        set(&metrics.opaque_keys_limit_bytes, view.limits().opaque_keys_bytes);
+        set(&metrics.opaque_keys_limit_bytes, opaque.bytes_max);
         let min_ms = opaque.min_ms.max(view.limits().idempotency_window_ms);
         metrics.opaque_keys_min_seconds.set(seconds(min_ms.cast_signed()));
         let full_in = opaque.full_in_ms.map_or(YEAR_MS, |ms| ms.min(YEAR_MS));
@@ -129,9 +130,8 @@ impl Report {
         // number out.
         set(&metrics.sequences_anonymous, view.anonymous_sequences().unwrap_or(0));
         let oldest = view.oldest_session_ms().ok().flatten().unwrap_or(progress.time_ms);
-        metrics
-            .sessions_oldest_seconds
-            .set(seconds(progress.time_ms.saturating_sub(oldest).cast_signed()));
+        let oldest_ms = progress.time_ms.saturating_sub(oldest).max(kept.oldest_ms);
+        metrics.sessions_oldest_seconds.set(seconds(oldest_ms.cast_signed()));
         metrics.log_time_seconds.set(seconds(progress.time_ms.cast_signed()));
         let dirty = &storage.applier().meter().dirty_bytes;
         set(&metrics.storage_dirty_bytes, dirty.load(Ordering::Relaxed));

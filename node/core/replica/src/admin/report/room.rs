@@ -4,8 +4,6 @@ use balsa_engine::state_machine::View;
 
 /// As in the alert.
 const QUOTA_PERCENT: u128 = 80;
-/// From here on, commands with keys are slowed.
-const KEYS_PERCENT: u128 = 75;
 /// As in the alert.
 const FORECAST_MINUTES: u64 = 12 * 60;
 
@@ -17,14 +15,7 @@ pub(super) fn warnings(view: &View) -> Vec<String> {
             "module {name} uses {percent} % of its quota; delete something, or raise its max_bytes"
         ))
     });
-    let (keys, keys_max) = (view.progress().session_rows, view.progress().keys_max(view.limits()));
-    let keys = nearly_full(keys, keys_max, KEYS_PERCENT).map(|percent| {
-        format!(
-            "{percent} % of {keys_max} idempotency keys are in use; raise \
-             limits.idempotency_keys, or shorten limits.idempotency_window_ms"
-        )
-    });
-    quotas.chain(keys).chain(opaque_keys(view)).collect()
+    quotas.chain(opaque_keys(view)).collect()
 }
 
 fn opaque_keys(view: &View) -> Option<String> {
@@ -37,7 +28,7 @@ fn opaque_keys(view: &View) -> Option<String> {
     };
     Some(format!(
         "the room for idempotency keys that are no UUIDv7 {when}; let clients use UUIDv7 keys, \
-         raise limits.opaque_keys_bytes, or shorten limits.opaque_keys_min_ms"
+         enlarge the volumes, or shorten limits.idempotency_keep_ms"
     ))
 }
 

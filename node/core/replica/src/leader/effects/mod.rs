@@ -27,7 +27,9 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use balsa_engine::clock::CLOCK_OFFSET_MAX_MS;
+use balsa_engine::sending::{KEY_LIFETIME_MS, NotAgain, why_not_again};
 use balsa_engine::state_machine::{Outbox, View};
+use balsa_protocol::command as pb;
 use balsa_protocol::command::EffectState;
 use futures::future::{join_all, select};
 use parking_lot::Mutex;
@@ -178,6 +180,17 @@ impl Effects {
         let ahead_ms = self.clock.now_ms().saturating_sub(self.clock.clients_ms());
         let is_known = ahead_ms <= CLOCK_OFFSET_MAX_MS.max(key_lifetime_ms / 100);
         if is_known { log_ms.saturating_sub(ahead_ms) } else { 0 }
+    }
+
+    /// Why the target could act twice if an operator retried `row` now.
+    pub(crate) fn why_not_retried(&self, view: &View, row: &pb::Effect) -> Option<NotAgain> {
+        let (target, arrival_ms) =
+            view.target(&row.target).zip(view.arrival_before_retry_ms(row))?;
+        let set_ms =
+            self.endpoint(view, &row.target).ok().and_then(|it| it.options.key_lifetime_ms);
+        let lifetime_ms = set_ms.unwrap_or(KEY_LIFETIME_MS);
+        let age_ms = self.clock.clients_ms().abs_diff(self.clock_ms(arrival_ms, lifetime_ms));
+        why_not_again(view, target, lifetime_ms, row, age_ms)
     }
 
     fn endpoint(&self, view: &View, target: &str) -> Result<Arc<Endpoint>, String> {

@@ -8,7 +8,7 @@ pub(crate) use self::page::target_status;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use balsa_engine::command::Outcome;
+use balsa_engine::command::{KEPT_KEYS_VERSION, Outcome};
 use balsa_engine::policy::OPERATOR;
 use balsa_engine::state_machine::View;
 use balsa_protocol::admin::effects_change::Kind as Asked;
@@ -73,6 +73,7 @@ impl Outbox {
     ) -> Result<EffectsChangeResponse> {
         self.quorum.read_index().await?;
         let asked = change.kind();
+        let is_confirmed = asked == Asked::Retry && self.is_overruled(&change, sender)?;
         let EffectsChange { target, queue, first, last, module, changed_by, .. } = change;
         let kind = match (asked, EffectState::try_from(queue)) {
             (Asked::Unspecified, _) | (_, Err(_)) => {
@@ -85,7 +86,7 @@ impl Outbox {
                 paused: asked == Asked::Pause,
                 proposed_by: changed_by,
             }),
-            (Asked::Retry, Ok(EffectState::Waiting)) => {
+            (Asked::Retry, Ok(EffectState::Waiting)) if !is_confirmed => {
                 let number = (first == last).then_some(first);
                 let count = self.waiting(&target, number)?;
                 sender.hurry(&target, number);
@@ -107,10 +108,29 @@ impl Outbox {
                     // Without a name, the entry would be the leader's own.
                     proposed_by: if changed_by.is_empty() { OPERATOR.into() } else { changed_by },
                     bounded: false,
+                    is_confirmed,
                 })
             }
         };
         self.log(kind).await
+    }
+
+    /// Whether a retry is of one effect that the leader would not send by itself. Such a retry needs
+    /// the operator's confirmation.
+    fn is_overruled(&self, retry: &EffectsChange, sender: &Effects) -> Result<bool> {
+        let view = self.applied.view();
+        let row = view.effect(&retry.target, retry.queue(), retry.first)?;
+        let Some(row) = row.filter(|_| retry.first == retry.last) else { return Ok(false) };
+        let Some(why) = sender.why_not_retried(&view, &row) else { return Ok(false) };
+
+        let remedy = match (retry.confirmed, view.progress().apply_version() >= KEPT_KEYS_VERSION) {
+            (true, true) => return Ok(true),
+            (_, false) => "once the upgrade is finished, you can send it anyway",
+            (false, true) => {
+                "if the target has not acted on it, run `balsa effects retry KEY --yes`"
+            }
+        };
+        Err(refuse(format!("effect {} was not retried: {why}; {remedy}", row.key)))
     }
 
     /// How many effects wait: of all, or of the one with this number.

@@ -67,8 +67,8 @@ async fn a_follower_forwards_a_stream() {
 async fn a_follower_reads_little_of_a_stream_that_the_leader_holds_back() {
     let (node, _dir) = open(&Fatal::default()).await;
     crate::tests::lead_alone(&node.0.base, &node.0.writes).await;
-    // Nothing else adapts this limit, so the leader refuses the first command after a while.
-    node.0.writes.admission.limit_keys(0);
+    // The leader refuses the first command after a while.
+    let _blocked = node.0.writes.admission.block(0);
     let (follower, _other_dir) = open(&Fatal::default()).await;
     follower.peers().set_cluster(node.peers().cluster().unwrap());
     let (id, addr) = (node.peers().own(), serve(node).await);
@@ -195,12 +195,12 @@ async fn a_stream_goes_on_after_its_keys_have_expired() {
 async fn a_refusal_invites_a_retry_only_if_no_later_command_was_applied() {
     let (node, _dir) = with_module().await;
     set_limits(&node, Replicated { idempotency_keys: 4, ..Replicated::default() }).await;
+    // Only the keys that nodes make are limited by their number.
+    let keyed = |key, number| Execute { has_key_of_node: true, ..keyed(key, number) };
     for number in 0..4 {
         node.0.writes.run_command(keyed("used", number)).await.unwrap();
     }
     let end = async |second| {
-        // Both are proposed at once, without waiting for keys.
-        node.0.writes.admission.limit_keys(2);
         let mut outcomes =
             node.0.writes.lead_commands(stream::iter([keyed("new", 0), second]).boxed());
         outcomes.next().await.unwrap().map(|done| done.outcome)
@@ -230,7 +230,7 @@ async fn a_forwarded_stream_that_breaks_has_an_unknown_outcome_whatever_the_stat
 #[tokio::test]
 async fn a_stream_that_was_first_sent_in_the_future_is_refused() {
     let (node, _dir) = with_module().await;
-    let command = Execute { key: Some("a".into()), received_ms: u64::MAX, ..put("a=1") };
+    let command = Execute { key: Some("a".into()), first_sent_ms: u64::MAX, ..put("a=1") };
     let outcome = node.0.writes.run_commands(stream::iter([command]).boxed()).next().await;
     assert!(matches!(outcome, Some(Err(ServiceError::KeyInvalid(_)))));
 }

@@ -492,6 +492,16 @@ impl<B: Backend + AdminBackend> Operator for OperatorService<B> {
         Ok(Response::new(done.map_err(of_error)?.changed.unwrap_or_default()))
     }
 
+    async fn drop_responses(
+        &self,
+        request: Request<pb::DropResponsesRequest>,
+    ) -> Result<Response<pb::DropResponsesResponse>, Status> {
+        let dropped_by = named(&request, "");
+        let request = pb::DropResponsesRequest { dropped_by, ..request.into_inner() };
+        let done = self.backend.operate(Call::DropResponses(request)).await.map_err(of_error)?;
+        Ok(Response::new(pb::DropResponsesResponse { more: done.has_more_responses }))
+    }
+
     async fn close(
         &self,
         request: Request<pb::CloseRequest>,

@@ -179,7 +179,7 @@ impl<B: Backend> Admitted<'_, B> {
             caller: self.caller.name.clone(),
             claims: self.caller.claims.clone(),
             metadata: self.metadata.clone(),
-            received_ms: message::first_sent_ms(&self.headers)?,
+            first_sent_ms: message::first_sent_ms(&self.headers)?,
             call_deadline: self.deadline.map(Instant::into_std),
             host: self.usage.host(),
             client: self.usage.caller(),

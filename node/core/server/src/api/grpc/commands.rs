@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use balsa_engine::command::Executed;
-use balsa_engine::state_machine::key_in_stream;
+use balsa_engine::state_machine::{key_in_stream, place_in_stream};
 use balsa_protocol::command::Metadatum;
 use balsa_protocol::limits::STREAM_BYTES_MAX;
 use balsa_replica::service::{Backend, Execute, Outcomes, ServiceError};
@@ -149,12 +149,14 @@ impl Reader {
         };
         arrivals.send(Ok(Instant::now())).ok()?;
         let key = self.key.as_deref().map(|key| key_in_stream(key, self.count));
+        let place = |key| place_in_stream(key, &self.template.caller, self.count);
+        let place = self.key.as_deref().map_or(0, place);
         self.count += 1;
         let canonical_hash = match key {
             Some(_) => canonical::hash(&self.route, &request).await,
             None => Bytes::new(),
         };
-        Some(Execute { request, key, canonical_hash, ..self.template.clone() })
+        Some(Execute { request, key, place, canonical_hash, ..self.template.clone() })
     }
 }
 

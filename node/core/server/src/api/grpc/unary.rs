@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
-use balsa_engine::command::Executed;
+use balsa_engine::command::{Executed, Outcome, Refusal};
 use balsa_engine::wasm::MethodKind;
 use balsa_replica::service::{Backend, Execute, Query, ServiceError};
+use bytes::Bytes;
 use tonic::Status;
 
 use super::admission::Admitted;
@@ -76,10 +77,16 @@ async fn run_query<B: Backend>(
 /// Turns the outcome of a command or a query into the call's answer, and charges the client for it.
 pub(super) fn answer<B: Backend>(
     call: &mut Admitted<'_, B>,
-    executed: Executed,
+    mut executed: Executed,
     kind: MethodKind,
 ) -> Result<Answer, Status> {
     let core = call.core;
+    // A provider looks only at the status, and would go on delivering an event that was booked.
+    if executed.outcome == Outcome::Refused(Refusal::ResponseForgotten)
+        && call.record.route.options.webhook.is_some()
+    {
+        (executed.outcome, executed.replayed) = (Outcome::Ok(Bytes::new()), true);
+    }
     let Executed { index, replayed, .. } = executed;
     call.record.at(index, replayed);
     if let (Some(span), MethodKind::Query) = (&call.record.span, kind) {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use balsa_client::RawCodec;
 use balsa_engine::command::{Executed, GuestStatus, Outcome};
-use balsa_engine::state_machine::key_in_stream;
+use balsa_engine::state_machine::{key_in_stream, place_in_stream};
 use balsa_protocol::limits::{IDEMPOTENCY_KEY_BYTES_MAX, REQUEST_BYTES_MAX, STREAM_BYTES_MAX};
 use balsa_replica::service::ServiceError;
 use balsa_telemetry::testing::spans::Spans;
@@ -78,6 +78,19 @@ async fn end(mut responses: Streaming<Bytes>) -> (Code, String) {
 fn counted(code: &str, count: u64) -> String {
     let labels = format!(r#"module="many",method="many.v1.Test/Load",code="{code}""#);
     format!("balsa_commands_total{{{labels}}} {count}")
+}
+
+#[tokio::test]
+async fn the_commands_of_a_stream_with_a_uuid_have_places_that_count_up() {
+    let (server, key) = (server().await, "0199a1b2-c3d4-7e5f-8a6b-7c8d9e0f1a2b");
+    let requests = stream::iter(["a", "b"].map(Bytes::from));
+    let mut responses = open(&server, &[("idempotency-key", key)], requests).await.unwrap();
+    for expected in ["a", "b"] {
+        assert_eq!(next(&mut responses).await, expected);
+    }
+    let places = Vec::from_iter(server.fake.commands().into_iter().map(|it| it.place));
+    let first = place_in_stream(key, "", 0);
+    assert!(first > 0 && places == [first, first + 1], "{places:?}");
 }
 
 #[tokio::test]

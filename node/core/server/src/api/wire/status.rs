@@ -14,7 +14,7 @@ use std::sync::Arc;
 use balsa_engine::command::{Executed, GuestStatus, Outcome, Refusal, TrapClass};
 use balsa_protocol::command::Metadatum;
 use balsa_protocol::limits::PUSHBACK_MS;
-use balsa_protocol::{DOMAIN, KEY_FORGOTTEN_HEADER, Reason, anonymous};
+use balsa_protocol::{DOMAIN, KEY_FORGOTTEN_HEADER, Reason, SUCCEEDED_HEADER, anonymous};
 use balsa_replica::service::ServiceError;
 use bytes::Bytes;
 use tonic::metadata::MetadataValue;
@@ -202,7 +202,10 @@ fn of_refusal(refusal: Refusal, detail: Option<String>) -> Status {
     match reason_of_refusal(refusal) {
         // Released clients take this reason to mean that they must not send the command again.
         Some(reason) if refusal == Refusal::ResponseForgotten => {
-            with_facts(reason, reason.code(), &message, &[("outcome", "succeeded")])
+            let mut status =
+                with_facts(reason, reason.code(), &message, &[("outcome", "succeeded")]);
+            status.metadata_mut().insert(SUCCEEDED_HEADER, MetadataValue::from_static("true"));
+            status
         }
         Some(reason) => failure(reason, &message),
         None => Status::internal(message),
