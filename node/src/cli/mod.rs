@@ -161,11 +161,11 @@ enum Command {
     Export(export::Args),
     /// Import rows from CSV or JSON into a module; run it again to resume
     Import(import::Args),
-    /// Restore a backup or an archive into an empty data directory, to begin a new cluster
+    /// Restore a backup or an archive into an empty data directory, as a new cluster
     Restore(restore::Args),
     /// Begin a new cluster from one node, if a majority is lost or volumes were restored
     Recover(recover::Args),
-    /// Let empty nodes begin a cluster although their archive has another, or cannot be read
+    /// Let empty nodes begin a cluster even if their archive has another or is unreadable
     BeginAnew(node::Args),
     /// Skip a log entry that crashes every node
     SkipEntry(skip::Args),
