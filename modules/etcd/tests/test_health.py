@@ -6,8 +6,8 @@ import shutil
 
 import grpc
 import pytest
-from client import Client, pb
-from rig import PATIENCE, probe, request, until
+from client import Client
+from rig import probe, request, until
 from stores import ROOT, Balsa, environment, run, tool
 
 JSON = {"content-type": "application/json"}

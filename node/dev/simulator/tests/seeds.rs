@@ -47,7 +47,7 @@ const BUGS_OF_EFFECTS: [(&str, &[&str]); 5] = [
 /// The bugs of late retries, each with the scenario that finds it, and words of its failure.
 const BUGS_OF_RETRIES: [(&str, &str, &str); 6] = [
     ("late-retry-runs", "a_retry_gets_its_response", "applied twice"),
-    ("stuck-horizon", "a_full_room", "applied twice"),
+    ("stuck-horizon", "no_retry_runs_again", "applied twice"),
     ("key-by-request", "no_retry_charges_twice", "has two keys"),
     ("lost-key-runs", "no_retry_charges_twice", "has run again"),
     ("random-effect-key", "no_retry_charges_twice", "has two keys"),

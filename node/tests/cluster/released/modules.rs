@@ -142,7 +142,9 @@ async fn the_example_modules_compile_with_this_sdk() {
     // Modules also import the messages of other directories.
     let archive = Release::git(&[&["archive", release.commit, "*.proto"], &modules[..]].concat());
     fs::write(workspace.join("modules.tar"), archive).unwrap();
+    // `sed` takes the changelog's upgrade step: each effect gets a name.
     let unpack = "tar -xmf modules.tar --exclude sdk/build; cp \"$0/Cargo.lock\" .; \
+                  find . -name '*.rs' | xargs sed -i 's/\\.send(ctx, &/.name(\"effect\")&/'; \
                   tar -c -C \"$0\" --exclude sdk/fixture --exclude sdk/typescript sdk | tar -xm";
     succeeds(Command::new("sh").args(["-ec", unpack]).arg(root()).current_dir(&workspace)).await;
 
