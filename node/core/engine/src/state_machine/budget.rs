@@ -104,7 +104,8 @@ impl StateMachine {
     fn uncounted(&self, budget: Budget) -> Result<i64, HostFault> {
         // Sessions count by their sum: when a pack reaches its row depends on a node's batches.
         let progress = &self.view.progress;
-        let (mut others, mut from) = (0, Vec::new());
+        let mut others = 0;
+        let mut from = Vec::new();
         let kept = progress.kept.as_ref().map(|_| keys::kept_keys());
         for (start, end) in [keys::sessions()].into_iter().chain(kept) {
             others += self.txn.growth(&from, Some(&start), 0)?;

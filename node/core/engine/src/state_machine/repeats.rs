@@ -168,7 +168,8 @@ impl View {
 
     /// Whether the active version of a module was deployed before the last restore.
     fn is_from_backup(&self, module: &str) -> bool {
-        let (row, gap) = (self.registry.row(module), self.gaps.last());
+        let row = self.registry.row(module);
+        let gap = self.gaps.last();
         row.zip(gap).is_some_and(|(row, gap)| row.generation < gap.end)
     }
 
@@ -309,7 +310,8 @@ impl StateMachine {
         let progress = &self.view.progress;
         for effect in effects {
             // Until an effect is stored, only a chosen key makes it withdrawable.
-            let (has_chosen_key, was_stable) = (effect.is_withdrawable, effect.has_stable_key());
+            let has_chosen_key = effect.is_withdrawable;
+            let was_stable = effect.has_stable_key();
             let had_cause = effect.unchanged() == Unchanged::KeyAndCause;
             (effect.has_stable_key, effect.unchanged) = (None, 0);
             let Some(Repeat { since_ms, has_same_cause }) = repeat else { continue };
@@ -367,7 +369,8 @@ impl StateMachine {
                         Timing::Chosen if is_job && time_ms > now_ms => Timing::Regular,
                         timing => timing,
                     };
-                    let (timers, row) = (timers.clone(), row.to_vec());
+                    let timers = timers.clone();
+                    let row = row.to_vec();
                     found.push(Due { timers, row, time_ms, is_running, timing });
                 }
             }

@@ -293,7 +293,8 @@ impl Sessions {
         outcome: pb::Outcome,
     ) -> Result<bool, HostFault> {
         let (kept, fingerprints) = progress.kept_keys_mut();
-        let (id, limits) = (slot.kept_as.expect("the key is a client's"), &kept.grown(limits));
+        let id = slot.kept_as.expect("the key is a client's");
+        let limits = &kept.grown(limits);
         let has_failed = !matches!(outcome.kind, Some(Kind::Ok(_)));
         let record = Record { time_ms: kept.clock_ms, request: slot.request_tag(), has_failed };
 
@@ -324,7 +325,8 @@ impl Sessions {
         let response = pb::Session { index, outcome, request_hash, ..pb::Session::default() };
         self.kept.add_response(txn, &mut kept.responses, record.time_ms, id, &response)?;
 
-        let (made_ms, place) = (slot.made_ms(), slot.place);
+        let made_ms = slot.made_ms();
+        let place = slot.place;
         match slot.reserved {
             Some(reserved) if leaves_fingerprint => {
                 fingerprints.fill(txn, limits, *reserved, record.request, record.time_ms)?;
