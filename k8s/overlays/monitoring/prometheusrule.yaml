@@ -475,7 +475,7 @@ spec:
           annotations:
             summary: Clients of Balsa in {{ $labels.namespace }} get no sequences
             description: Some clients get no client session.
-              Their commands run, but after two minutes offline they cannot learn the outcome.
+              Their commands run, but after about a day offline they cannot learn the outcome.
               The cause is {{ $labels.cause }}.
             runbook: docs/reference/alerts.md#balsasequencesrefused
 
