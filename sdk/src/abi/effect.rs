@@ -159,8 +159,12 @@ impl Effect {
     /// No valid effect needs more bytes. Hosts check this before they decode one.
     pub const ENCODED_BYTES_MAX: usize = EFFECT_BODY_BYTES_MAX + 32 * 1024;
     /// Modules get this text, so it cannot change.
-    pub const NAME_IS_TAKEN: &str = "cannot send to the target: this run has already sent an \
-        effect with this name; let the name say who or what each effect is for";
+    pub fn name_is_taken(name: &str) -> String {
+        format!(
+            "cannot send to the target: this run has already sent an effect named {name:?}; let the \
+             name say who or what each effect is for"
+        )
+    }
 
     pub fn is_grpc(&self) -> bool {
         self.method == GRPC

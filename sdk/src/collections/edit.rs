@@ -147,9 +147,11 @@ fn write_time(
     };
     let replaced: Vec<_> = replaced.into_iter().map(|it| times::entry(name, key, it)).collect();
     // A state key is no seed that a caller expects, so only `Mode::Overwrite` moves a timer.
-    row.admit(replaced.first().map(Vec::as_slice), false)?;
+    let moved = replaced.first().map(Vec::as_slice);
+    row.admit(moved, false)?;
+    let time_ms = u64::from_be_bytes(*time);
+    let seed = seed::of_entry(ctx, &row.key, moved, time_ms, crate::abi::Timing::Chosen);
     replaced.iter().for_each(|entry| times::remove(ctx, entry));
-    let seed = seed::of_entry(ctx, &row.key, u64::from_be_bytes(*time), crate::abi::Timing::Chosen);
     if collection.keyed {
         times::insert(ctx, &row.key, &seed);
     } else {

@@ -24,8 +24,17 @@ pub(super) fn occurrence(view: &View, time_ms: u64, now_ms: u64) -> u64 {
 }
 
 /// The value of the row `entry`, which is being set. Empty if the module can have no effects.
+///
+/// `moved` is the timer's row with its time so far. A restore can lose the command that moves a timer
+/// and keep the timer, so a move must not change the keys of the timer's effects.
 #[inline(never)]
-pub(crate) fn of_entry(view: &View, entry: &[u8], occurrence: u64, timing: Timing) -> Bytes {
+pub(crate) fn of_entry(
+    view: &View,
+    entry: &[u8],
+    moved: Option<&[u8]>,
+    occurrence: u64,
+    timing: Timing,
+) -> Bytes {
     if !imports::situation().has_seeds {
         return Bytes::new();
     }
@@ -33,10 +42,22 @@ pub(crate) fn of_entry(view: &View, entry: &[u8], occurrence: u64, timing: Timin
     if let Some(seed) = pending(view, entry) {
         return seed;
     }
-    let mut seed = imports::kept().unwrap_or_default();
-    seed.iter_mut().zip(occurrence.to_le_bytes()).for_each(|(byte, other)| *byte ^= other);
+
+    // A timer's handler chooses the next occurrence, also if the period has already set one.
+    let moved = moved.filter(|_| view.due_ms().is_none());
+    let seed = moved.and_then(|row| bytes_of(view, row)).unwrap_or_else(|| {
+        let mut seed = imports::kept().unwrap_or_default();
+        seed.iter_mut().zip(occurrence.to_le_bytes()).for_each(|(byte, other)| *byte ^= other);
+        seed
+    });
     // As a message, so that a `Map` without values can still read the row.
     Seed { seed, timing: timing as i32 }.to_stored().into()
+}
+
+/// The bytes that identify the occurrence of an entry. A version without effects has stored none.
+fn bytes_of(view: &View, entry: &[u8]) -> Option<Vec<u8>> {
+    let Seed { seed, .. } = Seed::from_stored(pending(view, entry)?).ok()?;
+    Some(seed).filter(|seed| !seed.is_empty())
 }
 
 /// The seed of an entry that is set, or waits for a retry.
@@ -49,7 +70,7 @@ pub(super) fn name_cause(view: &View, entry: &[u8]) -> Result<(), Status> {
     if !imports::situation().has_seeds {
         return Ok(());
     }
-    let cause = match pending(view, entry).filter(|seed| !seed.is_empty()) {
+    let cause = match bytes_of(view, entry) {
         Some(seed) => {
             let (timer, rest) = entry.split_at(name::of(entry).len() + 1);
             [&seed, timer, &rest[TIME_BYTES..]].concat()

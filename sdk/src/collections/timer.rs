@@ -146,11 +146,14 @@ impl Timer {
 
 /// The time of the timer with this name.
 pub(super) fn time_of(view: &View, name: &str) -> Result<Option<u64>, Status> {
-    let time = |key: Vec<u8>| key.last_chunk().copied().map(u64::from_be_bytes);
-    match tasks::first_row(view, name)? {
-        Some((time_ms, _)) => Ok(Some(time_ms)),
-        None => Ok(tasks::first_failed(view, name).and_then(time)),
-    }
+    Ok(entry_of(view, name)?.and_then(|key| key.last_chunk().copied().map(u64::from_be_bytes)))
+}
+
+/// The state key of the timer with this name, also while the timer waits for a retry.
+#[inline(never)]
+fn entry_of(view: &View, name: &str) -> Result<Option<Vec<u8>>, Status> {
+    let set = tasks::first_row(view, name)?.map(|(_, key)| key);
+    Ok(set.or_else(|| tasks::first_failed(view, name)))
 }
 
 /// Sets the timer with this name, but to no time before `now_ms`. With a time in the past, a handler
@@ -169,8 +172,12 @@ pub(super) fn store(
     timing: Timing,
 ) -> Result<(), Status> {
     let entry = times::entry(name, &[], time_ms.max(now_ms));
-    let seed = seed::of_entry(ctx, &entry, seed::occurrence(ctx, time_ms, now_ms), timing);
-    cancel(ctx, name)?;
+    let moved = entry_of(ctx, name)?;
+    let occurrence = seed::occurrence(ctx, time_ms, now_ms);
+    let seed = seed::of_entry(ctx, &entry, moved.as_deref(), occurrence, timing);
+    if let Some(moved) = moved {
+        remove(ctx, &moved);
+    }
     ctx.put(&entry, &seed);
     Ok(())
 }
@@ -178,13 +185,11 @@ pub(super) fn store(
 /// Cancels the timer with this name. Returns whether it was set.
 #[inline(never)]
 pub(super) fn cancel(ctx: &mut Context, name: &str) -> Result<bool, Status> {
-    Ok(match tasks::first_row(ctx, name)? {
-        Some((_, key)) => ctx.delete(&key),
-        None => {
-            let failed = tasks::first_failed(ctx, name);
-            failed.and_then(|key| tasks::take_failed(ctx, &key)).is_some()
-        }
-    })
+    Ok(entry_of(ctx, name)?.is_some_and(|entry| remove(ctx, &entry)))
+}
+
+fn remove(ctx: &mut Context, entry: &[u8]) -> bool {
+    ctx.delete(entry) || tasks::take_failed(ctx, entry).is_some()
 }
 
 impl Due for Timer {

@@ -145,8 +145,10 @@ fn set(
     let time_ms = if repeats { asked_ms.max(now_ms) } else { asked_ms };
     let entry = times::entry(name, key, time_ms);
     tasks::check_entry(&entry)?;
-    let seed = seed::of_entry(ctx, &entry, seed::occurrence(ctx, asked_ms, now_ms), timing);
-    cancel(ctx, name, key)?;
+    let earlier = entries_of(ctx, name, key)?;
+    let moved = earlier.first().map(Vec::as_slice);
+    let seed = seed::of_entry(ctx, &entry, moved, seed::occurrence(ctx, asked_ms, now_ms), timing);
+    earlier.iter().for_each(|entry| times::remove(ctx, entry));
     times::insert(ctx, &entry, &seed);
     let is_first = tasks::first_row(ctx, name)?.is_some_and(|(first_ms, _)| first_ms == time_ms);
     if is_first { expect_listed(&entry)?.arm(ctx) } else { Ok(()) }
@@ -154,12 +156,17 @@ fn set(
 
 #[inline(never)]
 fn cancel(ctx: &mut Context, name: &str, key: &[u8]) -> Result<bool, Status> {
+    let entries = entries_of(ctx, name, key)?;
+    entries.iter().for_each(|entry| times::remove(ctx, entry));
+    Ok(!entries.is_empty())
+}
+
+/// The state keys of a timer's entries. Only a schedule can have left more than one.
+#[inline(never)]
+fn entries_of(view: &View, name: &str, key: &[u8]) -> Result<Vec<Vec<u8>>, Status> {
     expect_listed(&name::map_prefix(name))?;
-    let set = times::of(ctx, name, key)?;
-    for time_ms in &set {
-        times::remove(ctx, &times::entry(name, key, *time_ms));
-    }
-    Ok(!set.is_empty())
+    let set = times::of(view, name, key)?;
+    Ok(set.into_iter().map(|time_ms| times::entry(name, key, time_ms)).collect())
 }
 
 impl<K: Key> Due for Timers<K> {

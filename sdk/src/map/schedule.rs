@@ -130,7 +130,7 @@ impl<K: Key> Schedule<K> {
         let mut seed = Bytes::new();
         if self.handler.is_some() {
             check_entry(&stored_key)?;
-            seed = seed::of_entry(ctx, &stored_key, time_ms, crate::abi::Timing::Chosen);
+            seed = seed::of_entry(ctx, &stored_key, None, time_ms, crate::abi::Timing::Chosen);
             expect_listed(&stored_key)?.cancel_failed(ctx, &stored_key);
         }
         store(ctx, &stored_key, &seed)?;

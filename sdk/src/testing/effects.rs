@@ -208,8 +208,8 @@ fn store(effect: abi::Effect, named: Option<&str>) -> Result<String, Status> {
         let named = named.map(|key| abi::Effect::named_key(key.as_bytes()));
         let named = named.transpose().map_err(Status::invalid_argument)?;
         let abi::Effect { target, method, path, headers, body, handler, tag, name } = effect;
-        if named.is_none() && !call.effect_names.insert(name) {
-            return Err(Status::invalid_argument(abi::Effect::NAME_IS_TAKEN));
+        if named.is_none() && !call.effect_names.insert(name.clone()) {
+            return Err(Status::invalid_argument(abi::Effect::name_is_taken(&name)));
         }
         super::targets::warn_if_undeclared(&target);
         let headers = headers.into_iter().map(|header| (header.name, header.value)).collect();

@@ -127,3 +127,56 @@ fn a_timer_that_a_repeat_sets_awaits_approval_only_if_the_earlier_cluster_could_
         assert!(late.is_some_and(|it| !it.awaits_approval));
     });
 }
+
+#[test]
+fn a_timer_keeps_its_key_if_a_lost_command_has_moved_it() {
+    with_payouts(|host| {
+        for order in ["renew ann", "subscribe bob", "report"] {
+            place(host, order, "");
+        }
+        let backup = host.mark().unwrap();
+        place(host, "postpone ann", "");
+        let keys = |payouts: Vec<Payout>| BTreeSet::from_iter(payouts.into_iter().map(|it| it.key));
+        let first = keys(payouts_after(host, 2 * MINUTE_MS));
+        assert_eq!(first.len(), 3);
+
+        host.restore_mark(&backup, HOUR_MS).unwrap();
+        assert_eq!(keys(payouts_after(host, 0)), first);
+    });
+}
+
+#[test]
+fn a_repeat_awaits_approval_if_its_name_or_its_chosen_key_has_a_new_id() {
+    with_payouts(|host| {
+        for order in ["refund name", "refund key"] {
+            place(host, order, "");
+        }
+        let backup = host.mark().unwrap();
+        host.restore_mark(&backup, HOUR_MS).unwrap();
+        let held = payouts_after(host, 0).into_iter().map(|it| it.awaits_approval);
+        assert_eq!(Vec::from_iter(held), [true, true]);
+    });
+}
+
+#[test]
+fn a_timer_with_a_new_id_awaits_approval_if_its_command_may_be_the_retry_of_a_lost_one() {
+    with_payouts(|host| {
+        let backup = host.mark().unwrap();
+        host.restore_mark(&backup, HOUR_MS).unwrap();
+        let is_held = |host: &mut Host, order, key, due_ms| {
+            place(host, order, key);
+            host.outage(due_ms).unwrap();
+            payouts_after(host, 0).pop().unwrap().awaits_approval
+        };
+        assert!(is_held(host, "charge ann", "order-17", MINUTE_MS));
+        assert!(!is_held(host, "charge bob", "", MINUTE_MS), "a command without a key is new");
+
+        // The earlier cluster had no time to run this timer.
+        place(host, "charge late", "order-18");
+        host.outage(24 * HOUR_MS).unwrap();
+        assert!(!is_held(host, "charge cy", "order-19", MINUTE_MS), "no client retries so late");
+        host.outage(365 * 24 * HOUR_MS).unwrap();
+        let late = payouts_after(host, 0).pop().unwrap();
+        assert_eq!((&*late.payee, late.awaits_approval), ("late", false));
+    });
+}

@@ -219,8 +219,8 @@ impl StateMachine {
     ) -> Result<CallResult, HostFault> {
         let Ringing { active, ref row, may_grow } = *ringing;
         self.take_alarm(row);
-        let (name, ran_before, answered) = (&row.module, false, None);
-        let job = Job { name, active, method, may_grow, ran_before, traceparent: "", answered };
+        let name = &row.module;
+        let job = Job::new(name, active, method, may_grow);
         self.execute(job, call)
     }
 

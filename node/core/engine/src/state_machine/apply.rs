@@ -416,13 +416,11 @@ impl StateMachine {
             ..Call::new(method, call.request.clone(), context, &limits)
         };
         let job = Job {
-            name,
-            active,
-            method: &method.path,
-            may_grow,
             ran_before: ran_at.is_some(),
+            has_opaque_key: run.cause.is_some()
+                && matches!(&slot, Some(Memory::Key(slot)) if slot.sent_ms().is_none()),
             traceparent: &call.traceparent,
-            answered: None,
+            ..Job::new(name, active, &method.path, may_grow)
         };
 
         debug_assert!(!self.txn.has_written(), "a failed call would undo writes of the host");

@@ -29,6 +29,8 @@ pub(super) struct Job<'a> {
     pub(super) may_grow: bool,
     /// An earlier attempt wrote nothing, and its client may have got that reply.
     pub(super) ran_before: bool,
+    /// Its idempotency key has no time, so it looks new even if a restore has lost its first run.
+    pub(super) has_opaque_key: bool,
     /// The trace that its effects continue. Empty: none.
     pub(super) traceparent: &'a str,
     /// For a handler: the effect with its answer.
@@ -36,6 +38,25 @@ pub(super) struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
+    /// Work that no client has asked for.
+    pub(super) fn new(
+        name: &'a str,
+        active: &'a ActiveModule,
+        method: &'a str,
+        may_grow: bool,
+    ) -> Self {
+        Self {
+            name,
+            active,
+            method,
+            may_grow,
+            ran_before: false,
+            has_opaque_key: false,
+            traceparent: "",
+            answered: None,
+        }
+    }
+
     fn logged(&self, Context { index, time_ms, .. }: Context) -> guest_log::Call<'a> {
         let Self { name: module, method, .. } = *self;
         guest_log::Call { module, method, index, time_ms, is_replicated: true }
@@ -125,6 +146,9 @@ impl StateMachine {
                 && self.view.progress.has(Feature::Tasks);
             let why = tasks::waits_for_index(&result.outcome).filter(|_| can_wait);
             return Ok(why.map(|why| (Refusal::Backfilling, Some(why))));
+        }
+        if job.has_opaque_key {
+            self.note_retry(job, &result.written)?;
         }
         let repeat = match export {
             Export::Alarm | Export::Answer => self.note_repeat(job, &result.written)?,

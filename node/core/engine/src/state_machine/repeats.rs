@@ -14,8 +14,12 @@
 //! work may have been split differently between those runs, so the first run has no sure cause
 //! either.
 //!
-//! Up to apply version 14, one row has ranges of times
-//! instead, and only for timers that are set for now or by running time.
+//! A command with an opaque idempotency key can be the retry of a lost command. Its timers have their
+//! first causes again, unless their keys have [new ids](has_new_id). Most such timers are new and get
+//! cancelled, so they have no rows of their own: one row has [ranges](Continued) of their times.
+//!
+//! Up to apply version 14, those ranges take the place of the rows with ages, and cover only timers
+//! that a repeat sets for now or by running time.
 
 use std::ops::ControlFlow;
 
@@ -28,11 +32,14 @@ use super::versions::Feature;
 use super::{StateMachine, View, gaps, rows};
 use crate::fail_point::FailPoint;
 use crate::storage::keys::{self, Key};
-use crate::wasm::{HostFault, Module, Written};
+use crate::wasm::{HostFault, Module, Written, has_new_id};
 
 /// Timers that were overdue in the backup have run this long after the restore. Later ones with
 /// such a time are new: a command can set any time in the past, to mean "at once".
 const BACKLOG_MS: u64 = 7 * 24 * 3_600_000;
+
+/// Clients retry a lost command for at most this long after the restore.
+const RETRIES_MS: u64 = 24 * 3_600_000;
 
 /// The time that a restore has lost. Times are log times, unless they say otherwise.
 #[derive(Clone, Message)]
@@ -55,7 +62,7 @@ pub(super) struct LostTime {
     continued: Vec<Continued>,
 }
 
-/// Repeated timers that were due from `since_ms` on have set others for these times, by their clock.
+/// The earlier cluster may have run the timers with these times, by their clock, from `since_ms` on.
 #[derive(Clone, Message)]
 struct Continued {
     #[prost(uint64, tag = "1")]
@@ -95,10 +102,14 @@ impl Due {
         Self { row: timers.clone(), timers, time_ms, ..Self::default() }
     }
 
+    /// The key that the module has given the timer.
+    fn key(&self) -> &[u8] {
+        self.row.get(self.timers.len() + size_of::<u64>()..).unwrap_or_default()
+    }
+
     /// Whether `other` is the same timer, at any time.
     fn is_same_timer(&self, other: &Self) -> bool {
-        let key_of = |it: &'_ Self| it.row.get(it.timers.len() + size_of::<u64>()..).map(Vec::from);
-        self.timers == other.timers && key_of(self) == key_of(other)
+        self.timers == other.timers && self.key() == other.key()
     }
 
     /// The row that says that it is a repeat.
@@ -143,7 +154,7 @@ impl LostTime {
         Some(due_ms.max(since_ms)).filter(|ran_ms| *ran_ms <= self.restore_ms)
     }
 
-    /// Notes a timer that a repeat from `since_ms` has set, up to apply version 14.
+    /// Notes a timer that the earlier cluster may have run from `since_ms` on.
     fn continue_with(&mut self, Due { timers, time_ms, .. }: Due, since_ms: u64) {
         let Some(known) = self.continued.iter_mut().find(|it| it.timers == timers) else {
             let first = Continued { from_ms: time_ms, until_ms: time_ms, since_ms, timers };
@@ -249,8 +260,8 @@ impl StateMachine {
             return Ok(None);
         }
 
-        let (key, now_ms) = (Key::Gaps.encode(), self.view.progress.time_ms);
-        let mut row: gaps::Row = rows::decode(&self.txn.get(&key)?.unwrap_or_default())?;
+        let now_ms = self.view.progress.time_ms;
+        let mut row = self.gaps_row()?;
         let due = self.due(job, written).filter(|_| job.answered.is_none());
         let repeat = match (job.answered, due.as_ref().zip(row.lost.as_ref())) {
             (Some(effect), _) => self.view.handled_since(effect).map(|since_ms| Repeat {
@@ -278,9 +289,41 @@ impl StateMachine {
         set.retain(|next| next.is_running || next.time_ms == now_ms);
         if !set.is_empty() {
             set.into_iter().for_each(|next| lost.continue_with(next, since_ms));
-            self.txn.put(key, row.encode_to_vec());
+            self.txn.put(Key::Gaps.encode(), row.encode_to_vec());
         }
         Ok(Some(repeat))
+    }
+
+    /// After a command with an opaque key has succeeded: notes the timers that a first, lost run of
+    /// the command would have set under other keys.
+    pub(super) fn note_retry(&mut self, job: Job<'_>, written: &Written) -> Result<(), HostFault> {
+        let may_be_retry = self.view.restored_ago_ms().is_some_and(|ms| ms < RETRIES_MS);
+        if !may_be_retry || !self.view.progress.has(Feature::NamedEffects) {
+            return Ok(());
+        }
+        let mut set = self.set_timers(job, written)?;
+        set.retain(|timer| has_new_id(timer.key(), &self.view.gaps));
+        if set.is_empty() {
+            return Ok(());
+        }
+
+        let mut row = self.gaps_row()?;
+        let Some(lost) = &mut row.lost else { return Ok(()) };
+        let now_ms = self.view.progress.time_ms;
+        for timer in set {
+            // The lost command ran at the time of the backup at the earliest.
+            let clock_ms = if timer.is_running { self.view.progress.running_ms() } else { now_ms };
+            let ran_ms = lost.backup_ms.saturating_add(timer.time_ms.saturating_sub(clock_ms));
+            if ran_ms <= lost.restore_ms {
+                lost.continue_with(timer, ran_ms);
+            }
+        }
+        self.txn.put(Key::Gaps.encode(), row.encode_to_vec());
+        Ok(())
+    }
+
+    fn gaps_row(&self) -> Result<gaps::Row, HostFault> {
+        rows::decode(&self.txn.get(&Key::Gaps.encode())?.unwrap_or_default())
     }
 
     /// Whether the timer that an alarm has run is a repeat. Deletes the row that says so.
@@ -294,9 +337,13 @@ impl StateMachine {
             return Ok(Some(Repeat { since_ms: rows::decode(&mark)?, has_same_cause: false }));
         }
 
-        let has_same_cause = lost.continuation(due).is_none();
-        let since_ms = lost.ran_since(due, self.view.progress.time_ms);
-        Ok(since_ms.map(|since_ms| Repeat { since_ms, has_same_cause }))
+        let progress = &self.view.progress;
+        let continued = lost.continuation(due);
+        let since_ms = match continued {
+            Some(continued) if progress.has(Feature::NamedEffects) => Some(continued.since_ms),
+            _ => lost.ran_since(due, progress.time_ms),
+        };
+        Ok(since_ms.map(|since_ms| Repeat { since_ms, has_same_cause: continued.is_none() }))
     }
 
     /// Notes in the new `effects` of `job` from when on the earlier cluster may have sent them.
@@ -321,7 +368,8 @@ impl StateMachine {
                 // Code that was deployed after the restore may give other names.
                 let sender = if effect.module.is_empty() { job.name } else { &effect.module };
                 let is_same = had_cause && has_same_cause && self.view.is_from_backup(sender);
-                effect.set_unchanged(match (is_same, has_chosen_key) {
+                let is_kept = has_chosen_key && !has_new_id(effect.key.as_bytes(), &self.view.gaps);
+                effect.set_unchanged(match (is_same, is_kept) {
                     (true, _) => Unchanged::KeyAndCause,
                     (false, true) => Unchanged::Key,
                     (false, false) => Unchanged::Nothing,

@@ -212,7 +212,7 @@ impl Slot {
     }
 
     /// No attempt with this key was sent earlier, by the client's clock.
-    fn sent_ms(&self) -> Option<u64> {
+    pub(super) fn sent_ms(&self) -> Option<u64> {
         self.made_ms().or(Some(self.first_sent_ms).filter(|ms| *ms > 0))
     }
 

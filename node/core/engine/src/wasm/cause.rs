@@ -2,11 +2,15 @@
 //! so the keys of their effects and the seeds of their timers are derived from it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 type Hash = [u8; 32];
+
+/// How many ids after a restore [`has_new_id`] recognizes.
+const NEW_IDS: u64 = 1 << 32;
 
 /// The occurrence of a timer, the effect that is answered, or a request with its idempotency key.
 /// Callees get a clone.
@@ -70,12 +74,47 @@ impl Cause {
     }
 }
 
+/// Whether a name or a key has an id that `next_id` has given out since the last of the `gaps`, as a
+/// number or in digits. The cluster from before that restore had another id in its place.
+pub(crate) fn has_new_id(text: &[u8], gaps: &[Range<u64>]) -> bool {
+    let Some(&Range { end: restored_at, .. }) = gaps.last() else { return false };
+    // In a typed key, the first byte of a signed number has the sign.
+    let as_number = text.array_windows().map(|bytes| u64::from_be_bytes(*bytes) & (u64::MAX >> 1));
+    let digits = text.windows(restored_at.ilog10() as usize + 1);
+    let in_digits = digits.filter_map(|digits| str::from_utf8(digits).ok()?.parse().ok());
+    as_number.chain(in_digits).any(|id| (restored_at..restored_at + NEW_IDS).contains(&id))
+}
+
 impl UsedNames {
     /// Frees the names of a callee that has failed, since its effects are not sent.
     pub(crate) fn restore(self) {
         let Counts { uses, names } = &mut *self.0.lock();
         for name in names.drain(self.1..) {
             *uses.get_mut(&name).expect("the name was counted") -= 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_ids_from_after_the_last_restore_are_new() {
+        const RESTORED_AT: u64 = 1_799_563_559_399_514;
+        let gaps = [9..RESTORED_AT - 60_000_000, RESTORED_AT - 50_000_000..RESTORED_AT];
+        for (id, is_new) in [(17, false), (gaps[0].end + 1, false), (RESTORED_AT + 1, true)] {
+            let signed = id | 1 << 63;
+            let texts = [
+                format!("order-{id}-ann").into_bytes(),
+                format!("{id:020}").into_bytes(),
+                [b"ann\0", &id.to_be_bytes()[..]].concat(),
+                signed.to_be_bytes().to_vec(),
+            ];
+            for text in texts {
+                assert_eq!(has_new_id(&text, &gaps), is_new, "{text:?}");
+                assert!(!has_new_id(&text, &[]));
+            }
         }
     }
 }

@@ -84,6 +84,7 @@ pub use call::{
     State, Visit, Waits, Written,
 };
 pub use cause::Cause;
+pub(crate) use cause::has_new_id;
 pub use check::{Inspection, MissingImports, Rejection};
 pub use declaration::value_type;
 pub use engine::Engine;

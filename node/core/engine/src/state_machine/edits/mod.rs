@@ -56,15 +56,7 @@ impl StateMachine {
 
         // An alarm that the edit sets waits for the migration, which then goes on at once.
         let token = self.pause_backfill(name)?;
-        let job = Job {
-            name,
-            active,
-            method: "edit",
-            may_grow: !edit.bounded,
-            ran_before: false,
-            traceparent: "",
-            answered: None,
-        };
+        let job = Job::new(name, active, "edit", !edit.bounded);
         let call = Call::edit(edit.edit.clone(), context, &self.view.limits_of(active));
         let result = self.execute(job, call)?;
         let Outcome::Ok(output) = &result.outcome else { return Ok(reply_of(&result)) };

@@ -177,9 +177,11 @@ impl StateMachine {
         }
         let (context, limits) = (Context { random, ..entry }, self.view.limits_of(active));
         let call = Call { salt: row.salt.clone(), ..Call::answer(&input(row), context, &limits) };
-        let (may_grow, traceparent) = (step.may_grow, row.traceparent.as_str());
-        let (method, answered) = ("answer", Some(row));
-        let job = Job { name, active, method, may_grow, ran_before: false, traceparent, answered };
+        let job = Job {
+            traceparent: &row.traceparent,
+            answered: Some(row),
+            ..Job::new(name, active, "answer", step.may_grow)
+        };
         let result = self.execute(job, call)?;
         step.fuel_left = match result.outcome {
             // The fuel of a trap depends on where the compiler counts it.

@@ -34,7 +34,8 @@ fn two_effects_with_one_name_in_one_run_are_an_error_from_apply_version_15_on() 
 
         shop.enter(UPGRADE);
         let Outcome::Status(error) = shop.enter(twice) else { panic!("{:?}", shop.reply()) };
-        assert_eq!((error.code, &*error.message), (3, Effect::NAME_IS_TAKEN));
+        assert_eq!(error.code, 3);
+        assert!(error.message.contains(r#"already sent an effect named "pay-ann""#), "{error:?}");
         assert_eq!(shop.counts(), [2, 0, 0, 0]);
     });
 }

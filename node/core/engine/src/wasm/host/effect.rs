@@ -59,7 +59,7 @@ fn send(
         let chosen = chosen.transpose()?;
         if guest.run.call.uses_names && chosen.is_none() && !effect.name.is_empty() {
             let is_new = guest.run.names.insert(blake3::hash(effect.name.as_bytes()).into());
-            is_new.then_some(()).ok_or(Effect::NAME_IS_TAKEN)?;
+            is_new.then_some(()).ok_or_else(|| Effect::name_is_taken(&effect.name))?;
         }
         Ok((effect, chosen))
     }) {

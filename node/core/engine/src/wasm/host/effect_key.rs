@@ -8,6 +8,7 @@ use balsa_sdk::abi::{Effect, GRPC};
 
 use crate::fail_point::FailPoint;
 use crate::wasm::call::Call;
+use crate::wasm::has_new_id;
 
 /// What an author has called an effect.
 #[derive(Debug, Clone, Copy)]
@@ -38,7 +39,8 @@ pub(super) fn named(call: &Call, position: u64, effect: &Effect, name: Name<'_>)
 
     // Each call of a callee may use the name. Only their order then tells the effects apart.
     let earlier = cause.count_name(hasher.finalize().into());
-    (uuid(hasher.update(&earlier.to_le_bytes()).finalize().into()), earlier == 0)
+    let survives = earlier == 0 && !has_new_id(name.as_bytes(), &call.situation.gaps);
+    (uuid(hasher.update(&earlier.to_le_bytes()).finalize().into()), survives)
 }
 
 /// The key of an effect without a name. Without a cause, each call has its own random bytes.
