@@ -145,7 +145,10 @@ pub(super) fn link_packages(project: &Path) {
     let installed = project.join("node_modules");
     fs::create_dir(&installed).unwrap();
     symlink("../balsa-sdk/module", installed.join("balsa-sdk")).unwrap();
-    symlink(root().join("sdk/typescript/node_modules/esbuild"), installed.join("esbuild")).unwrap();
+    for name in ["esbuild", "typescript"] {
+        symlink(root().join("sdk/typescript/node_modules").join(name), installed.join(name))
+            .unwrap();
+    }
 }
 
 pub(super) fn balsa(dir: &Path, arguments: &[&str]) -> String {

@@ -9,12 +9,14 @@ import { unescape } from "node:querystring";
 import { fileURLToPath } from "node:url";
 import { build, formatMessages } from "esbuild";
 import { recorder } from "./inputs.mjs";
+import { unnamedEffects } from "./names.mjs";
 import { asyncFunctions, newPromises } from "./promises.mjs";
 import { checkStoredKeys } from "./stored-keys.mjs";
 
 const ENTRY = "src/index.ts";
 const SDK = fileURLToPath(new URL("../src/", import.meta.url));
 const ZONES = `${SDK}time-zones.ts`;
+const TARGET = `${SDK}target.ts`;
 const HASH = `${SDK}globals/hash.ts`;
 const USE_HASH = 'For SHA-256, import { createHash } from "node:crypto"; @noble/hashes has others.';
 
@@ -34,7 +36,7 @@ export async function bundle() {
   let built = await link(["balsa-sdk/globals", `./${ENTRY}`]);
   const inputs = Object.keys(built.metafile.inputs);
   inputs.forEach(expectUtf8);
-  await expectNoPromises(inputs.filter(isOwnCode));
+  await expectNoMistakes(inputs.filter(isOwnCode), hasTarget(built.metafile));
   const additions = inputs.some(mayMakePromises) ? ["balsa-sdk/promises"] : [];
   if (inputs.some((file) => resolve(file) === ZONES)) {
     additions.push("balsa-sdk/intl");
@@ -129,9 +131,23 @@ function mayMakePromises(file) {
   return !isSdk(file) && existsSync(file) && /\b(async|Promise)\b/.test(readFileSync(file, "utf8"));
 }
 
-/** @param {string[]} files */
-async function expectNoPromises(files) {
+/**
+ * Whether the bundle has kept the code that sends effects.
+ * @param {import("esbuild").Metafile} metafile
+ * @returns {boolean}
+ */
+function hasTarget({ outputs }) {
+  const parts = Object.values(outputs).flatMap(({ inputs }) => Object.entries(inputs));
+  return parts.some(([file, { bytesInOutput }]) => bytesInOutput > 0 && resolve(file) === TARGET);
+}
+
+/**
+ * @param {string[]} files
+ * @param {boolean} sendsEffects
+ */
+async function expectNoMistakes(files, sendsEffects) {
   const found = await Promise.all([...files.map(asyncFunctions), ...files.map(newPromises)]);
+  if (sendsEffects) found.push(await unnamedEffects(files));
   const errors = await formatMessages(found.flat(), { kind: "error" });
   if (errors.length > 0) throw new Error(errors.join(""));
 }

@@ -14,6 +14,6 @@ export { type ModuleDefinition, defineModule } from "./module.ts";
 export type { Sender } from "./sender.ts";
 export type { Effects, Sent } from "./sent.ts";
 export { Code, Status } from "./status.ts";
-export { type HttpRequest, type Target, target } from "./target.ts";
+export { type HttpRequest, type Named, type Target, target } from "./target.ts";
 export { type Timer, type Timers, job, timer, timers } from "./timers.ts";
 export { type ValueType, value } from "./value.ts";

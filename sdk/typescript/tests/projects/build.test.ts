@@ -42,6 +42,32 @@ test.each([
   expect(output).not.toMatch(/bundle\.js|\.mjs/);
 });
 
+test("an effect without a name fails the build, and other type errors do not", async () => {
+  const project = await Project.create();
+  const pay = [
+    'import { type Context, type HttpRequest, type Named, target } from "balsa-sdk";',
+    'const bank = target("bank");',
+    'export const wrong: number = "text";',
+    'export const named = (ctx: Context) => bank.post("/").name("a").json(1).sendAndForget(ctx);',
+    "export const given = (ctx: Context, it: HttpRequest & Named) => it.sendAndForget(ctx);",
+    "export const other = (mail: { send(): void }) => mail.send();",
+  ];
+  project.edit(SOURCE, "const totals", 'import "./pay.ts";\nconst totals');
+  project.write("src/pay.ts", pay.join("\n"));
+  await project.build();
+
+  pay.push('export const unnamed = (ctx: Context) => bank.post("/").sendAndForget(ctx);');
+  project.write("src/pay.ts", pay.join("\n"));
+  const expectError = async () => {
+    const output = await project.build(2);
+    expect(output).toContain("this effect needs a name, such as .name(");
+    expect(output.match(/src\/pay.ts:\d+/g)).toEqual(["src/pay.ts:7"]);
+  };
+  await expectError();
+  project.remove("tsconfig.json");
+  await expectError();
+});
+
 test("an async function or a promise fails the build, and the checks of a new project", async () => {
   const project = await Project.create();
   const rights = [
