@@ -170,6 +170,8 @@ fn a_timer_with_a_new_id_awaits_approval_if_its_command_may_be_the_retry_of_a_lo
         };
         assert!(is_held(host, "charge ann", "order-17", MINUTE_MS));
         assert!(!is_held(host, "charge bob", "", MINUTE_MS), "a command without a key is new");
+        assert!(is_held(host, "charge-at-0 dan", "order-16", 0));
+        assert!(!is_held(host, "charge-at-0 eve", "", 0));
 
         // The earlier cluster had no time to run this timer.
         place(host, "charge late", "order-18");

@@ -8,7 +8,10 @@ import { readFileSync } from "node:fs";
 /** From the property of `Named`, which the compiler quotes. */
 const MISSING_PROPERTY = "add .name(..) before sending";
 const text = "this effect needs a name, such as .name(`pay-${payee}`), or a .key(..)";
-const notes = [{ text: "A variable or a parameter with a named request has the type `HttpRequest & Named`." }];
+const notes = [
+  { text: "Send the result of .name(..) itself, since a variable keeps the type of its first value." },
+  { text: "A function that takes or returns a named request says so, as in `HttpRequest & Named`." },
+];
 
 /**
  * @param {string[]} files of a module that has a target

@@ -418,7 +418,7 @@ impl StateMachine {
         let job = Job {
             ran_before: ran_at.is_some(),
             has_opaque_key: run.cause.is_some()
-                && matches!(&slot, Some(Memory::Key(slot)) if slot.sent_ms().is_none()),
+                && matches!(&slot, Some(Memory::Key(slot)) if slot.made_ms().is_none()),
             traceparent: &call.traceparent,
             ..Job::new(name, active, &method.path, may_grow)
         };

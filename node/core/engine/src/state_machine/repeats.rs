@@ -15,10 +15,11 @@
 //! either.
 //!
 //! A command with an opaque idempotency key can be the retry of a lost command. Its timers have their
-//! first causes again, unless their keys have [new ids](has_new_id). Most such timers are new and get
-//! cancelled, so they have no rows of their own: one row has [ranges](Continued) of their times.
+//! first causes again, unless their keys have [new ids](has_new_id). Most such timers are new, and
+//! many get cancelled. So only those that are due at once have rows; one row has [ranges](Continued)
+//! of the times of the others.
 //!
-//! Up to apply version 14, those ranges take the place of the rows with ages, and cover only timers
+//! Up to apply version 14, such ranges take the place of all rows with ages, and cover only timers
 //! that a repeat sets for now or by running time.
 
 use std::ops::ControlFlow;
@@ -57,9 +58,12 @@ pub(super) struct LostTime {
     /// The running time of the last such timer in the backup. Later ones are new.
     #[prost(uint64, tag = "5")]
     last_running_ms: u64,
-    /// At most one for each collection of timers.
+    /// Timers that repeats have set. At most one range for each collection of timers.
     #[prost(message, repeated, tag = "6")]
     continued: Vec<Continued>,
+    /// Likewise, timers with new ids that possible retries have set.
+    #[prost(message, repeated, tag = "7")]
+    retried: Vec<Continued>,
 }
 
 /// The earlier cluster may have run the timers with these times, by their clock, from `since_ms` on.
@@ -122,7 +126,7 @@ impl Due {
 impl LostTime {
     /// From when on the earlier cluster may have run a timer that runs now.
     fn ran_since(&self, due: &Due, now_ms: u64) -> Option<u64> {
-        let due_ms = match (due.is_running, self.continuation(due)) {
+        let due_ms = match (due.is_running, Continued::of(&self.continued, due)) {
             (false, Some(it)) => return Some(it.since_ms),
             (false, None) => due.time_ms,
             (true, None) if due.time_ms > self.last_running_ms => return None,
@@ -132,11 +136,6 @@ impl LostTime {
         let has_backlog = now_ms < self.restore_ms + BACKLOG_MS;
         let start_ms = if has_backlog { self.first_due_ms } else { self.backup_ms };
         (start_ms..=self.restore_ms).contains(&due_ms).then_some(due_ms)
-    }
-
-    fn continuation(&self, due: &Due) -> Option<&Continued> {
-        let continued = self.continued.iter().find(|it| it.timers == due.timers);
-        continued.filter(|it| (it.from_ms..=it.until_ms).contains(&due.time_ms))
     }
 
     /// When the earlier cluster may have run a timer that a repeat from `since_ms` sets now.
@@ -153,12 +152,18 @@ impl LostTime {
         };
         Some(due_ms.max(since_ms)).filter(|ran_ms| *ran_ms <= self.restore_ms)
     }
+}
+
+impl Continued {
+    fn of<'a>(ranges: &'a [Self], due: &Due) -> Option<&'a Self> {
+        let range = ranges.iter().find(|it| it.timers == due.timers);
+        range.filter(|it| (it.from_ms..=it.until_ms).contains(&due.time_ms))
+    }
 
     /// Notes a timer that the earlier cluster may have run from `since_ms` on.
-    fn continue_with(&mut self, Due { timers, time_ms, .. }: Due, since_ms: u64) {
-        let Some(known) = self.continued.iter_mut().find(|it| it.timers == timers) else {
-            let first = Continued { from_ms: time_ms, until_ms: time_ms, since_ms, timers };
-            return self.continued.push(first);
+    fn add(ranges: &mut Vec<Self>, Due { timers, time_ms, .. }: Due, since_ms: u64) {
+        let Some(known) = ranges.iter_mut().find(|it| it.timers == timers) else {
+            return ranges.push(Self { from_ms: time_ms, until_ms: time_ms, since_ms, timers });
         };
 
         known.from_ms = known.from_ms.min(time_ms);
@@ -218,14 +223,13 @@ impl StateMachine {
             }
         }
 
-        let continued = Vec::new();
         Ok(Some(LostTime {
             backup_ms,
             restore_ms,
             first_due_ms,
             outages_ms,
             last_running_ms,
-            continued,
+            ..LostTime::default()
         }))
     }
 
@@ -288,7 +292,7 @@ impl StateMachine {
 
         set.retain(|next| next.is_running || next.time_ms == now_ms);
         if !set.is_empty() {
-            set.into_iter().for_each(|next| lost.continue_with(next, since_ms));
+            set.into_iter().for_each(|next| Continued::add(&mut lost.continued, next, since_ms));
             self.txn.put(Key::Gaps.encode(), row.encode_to_vec());
         }
         Ok(Some(repeat))
@@ -314,8 +318,10 @@ impl StateMachine {
             // The lost command ran at the time of the backup at the earliest.
             let clock_ms = if timer.is_running { self.view.progress.running_ms() } else { now_ms };
             let ran_ms = lost.backup_ms.saturating_add(timer.time_ms.saturating_sub(clock_ms));
-            if ran_ms <= lost.restore_ms {
-                lost.continue_with(timer, ran_ms);
+            if timer.time_ms <= clock_ms {
+                self.txn.put(timer.mark(), ran_ms.encode_to_vec());
+            } else if ran_ms <= lost.restore_ms {
+                Continued::add(&mut lost.retried, timer, ran_ms);
             }
         }
         self.txn.put(Key::Gaps.encode(), row.encode_to_vec());
@@ -337,13 +343,14 @@ impl StateMachine {
             return Ok(Some(Repeat { since_ms: rows::decode(&mark)?, has_same_cause: false }));
         }
 
-        let progress = &self.view.progress;
-        let continued = lost.continuation(due);
-        let since_ms = match continued {
-            Some(continued) if progress.has(Feature::NamedEffects) => Some(continued.since_ms),
-            _ => lost.ran_since(due, progress.time_ms),
-        };
-        Ok(since_ms.map(|since_ms| Repeat { since_ms, has_same_cause: continued.is_none() }))
+        let retried = Continued::of(&lost.retried, due);
+        if let Some(range) = retried.filter(|_| has_new_id(due.key(), &self.view.gaps)) {
+            return Ok(Some(Repeat { since_ms: range.since_ms, has_same_cause: false }));
+        }
+
+        let has_same_cause = Continued::of(&lost.continued, due).is_none();
+        let since_ms = lost.ran_since(due, self.view.progress.time_ms);
+        Ok(since_ms.map(|since_ms| Repeat { since_ms, has_same_cause }))
     }
 
     /// Notes in the new `effects` of `job` from when on the earlier cluster may have sent them.
@@ -461,7 +468,7 @@ mod tests {
             restore_ms: 200,
             outages_ms: 30,
             last_running_ms: 120,
-            continued: Vec::new(),
+            ..LostTime::default()
         }
     }
 
@@ -476,8 +483,8 @@ mod tests {
     #[test]
     fn only_timers_of_the_lost_time_and_their_further_parts_are_repeats() {
         let mut lost = lost();
-        lost.continue_with(by_log("parts", 210), 150);
-        lost.continue_with(by_log("parts", 212), 160);
+        Continued::add(&mut lost.continued, by_log("parts", 210), 150);
+        Continued::add(&mut lost.continued, by_log("parts", 212), 160);
 
         let parts = [0, 90, 150, 205, 211, 213].map(|ms| lost.ran_since(&by_log("parts", ms), 300));
         assert_eq!(parts, [None, Some(90), Some(150), None, Some(150), None]);
@@ -502,8 +509,8 @@ mod tests {
     #[test]
     fn timers_by_running_time_are_repeats_if_the_backup_has_them_or_a_repeat_has_set_them() {
         let mut lost = lost();
-        lost.continue_with(running("hourly", 160), 150);
-        lost.continue_with(running("hourly", 200), 190);
+        Continued::add(&mut lost.continued, running("hourly", 160), 150);
+        Continued::add(&mut lost.continued, running("hourly", 200), 190);
 
         let leases = [120, 160].map(|ms| lost.ran_since(&running("leases", ms), 300));
         assert_eq!(leases, [Some(150), None]);

@@ -207,12 +207,12 @@ impl Slot {
     }
 
     /// The time in the key, if it is a UUIDv7, with or without quotes.
-    fn made_ms(&self) -> Option<u64> {
+    pub(super) fn made_ms(&self) -> Option<u64> {
         self.at.minted_ms.or(self.quoted_ms)
     }
 
     /// No attempt with this key was sent earlier, by the client's clock.
-    pub(super) fn sent_ms(&self) -> Option<u64> {
+    fn sent_ms(&self) -> Option<u64> {
         self.made_ms().or(Some(self.first_sent_ms).filter(|ms| *ms > 0))
     }
 
