@@ -113,13 +113,6 @@ fn finds(bug: &str, seeds: &[&str], words: &[&str]) {
 mod fixed {
     use super::*;
 
-    #[test]
-    fn a_seed_has_one_trace_whatever_is_logged() {
-        let (quiet, logged) = (traces(&["2,1000000002"]), traces(&["2", "--log=debug"]));
-        assert_eq!(quiet[0], logged[0]);
-        assert_ne!(quiet[0], quiet[1]);
-    }
-
     macro_rules! scenarios {
         ($($subject:ident),*) => {
             $(#[test]
@@ -129,12 +122,13 @@ mod fixed {
         };
     }
 
+    /// Without `links`, whose slow transfers take minutes. The long tests run all scenarios.
     mod written {
         use super::*;
 
         scenarios!(
-            archives, copies, disks, keys, laggards, links, live, log, members, retries, space,
-            starts, time, trials
+            archives, copies, disks, keys, laggards, live, log, members, retries, space, starts,
+            time, trials
         );
     }
 
@@ -148,12 +142,6 @@ mod fixed {
     fn a_target_that_forgets_or_ignores_keys_does_nothing_twice() {
         // A seed with one node for each.
         assert_reached(&passes(&["13,214", "--effects"]), &["sent again", "certainly sent once"]);
-    }
-
-    /// The long tests search for all of them.
-    #[test]
-    fn a_planted_bug_is_found() {
-        finds("forgotten-key", &["1-24"], &["applied twice"]);
     }
 
     /// Other safeguards can hide this bug, and its scenario would then pass without a purpose.
@@ -247,5 +235,13 @@ mod long {
     #[ignore = "long"]
     fn written_scenarios_pass_with_any_timing() {
         assert_reached(&passes(&["1-5", "--scenario=all"]), RARE);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_seed_has_one_trace_whatever_is_logged() {
+        let (quiet, logged) = (traces(&["2,1000000002"]), traces(&["2", "--log=debug"]));
+        assert_eq!(quiet[0], logged[0]);
+        assert_ne!(quiet[0], quiet[1]);
     }
 }

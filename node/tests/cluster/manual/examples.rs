@@ -2,7 +2,7 @@
 //!
 //! The files beside this one have what the guides leave to the reader. In them, a line `@ TEXT`
 //! stands for the one block of code that contains `TEXT`. The blocks in TypeScript get the same
-//! test from `sdk/typescript/tests/projects/manual.test.ts`.
+//! test from `sdk/typescript/tests/projects/manual.long.test.ts`.
 
 use std::fs;
 use std::path::PathBuf;

@@ -76,30 +76,6 @@ fn edit(project: &Path, file: &str, from: &str, to: &str) {
 }
 
 #[tokio::test]
-async fn a_new_project_passes_rustfmt_and_clippy_whatever_its_name() {
-    if balsa_skip::lacks("cargo fmt --version") || balsa_skip::lacks("cargo clippy --version") {
-        return;
-    }
-    let _turn = turn().await;
-    // Not below this workspace, of which `cargo fmt --all` would take the SDK to be a part.
-    let projects = tempfile::tempdir().unwrap();
-    for name in ["v1".to_owned(), "k-v-".to_owned() + &"long-name".repeat(7)[4..]] {
-        balsa(projects.path(), &["module", "new", &name]).await.ends(0);
-        let project = projects.path().join(name);
-        cargo(&project, "fmt --all --check").await;
-        cargo(&project, "clippy --all-targets -- -D warnings").await;
-        cargo(&project, "clippy --all-targets --target wasm32-wasip1 -- -D warnings").await;
-
-        // The author's own style changes neither the generated code nor the SDK.
-        fs::write(project.join(".rustfmt.toml"), "hard_tabs = true").unwrap();
-        cargo(&project, "fmt --all").await;
-        balsa(&project, &["module", "generate", "--check"]).await.ends(0);
-        let upgraded = balsa(&project, &["module", "upgrade"]).await.ends(0);
-        assert_eq!(upgraded.trim(), "balsa-sdk is up to date");
-    }
-}
-
-#[tokio::test]
 async fn a_built_module_has_a_compressed_copy() {
     let _turn = turn().await;
     let project = new_project("packed").await;
@@ -371,5 +347,30 @@ mod long {
         save("bonus.txt", "2");
         dev.says(": activated", 2).await;
         assert_eq!(dev.call("Sharing/Get", "{}").await.json()["total"], "2");
+    }
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn a_new_project_passes_rustfmt_and_clippy_whatever_its_name() {
+        if balsa_skip::lacks("cargo fmt --version") || balsa_skip::lacks("cargo clippy --version") {
+            return;
+        }
+        let _turn = turn().await;
+        // Not below this workspace, of which `cargo fmt --all` would take the SDK to be a part.
+        let projects = tempfile::tempdir().unwrap();
+        for name in ["v1".to_owned(), "k-v-".to_owned() + &"long-name".repeat(7)[4..]] {
+            balsa(projects.path(), &["module", "new", &name]).await.ends(0);
+            let project = projects.path().join(name);
+            cargo(&project, "fmt --all --check").await;
+            cargo(&project, "clippy --all-targets -- -D warnings").await;
+            cargo(&project, "clippy --all-targets --target wasm32-wasip1 -- -D warnings").await;
+
+            // The author's own style changes neither the generated code nor the SDK.
+            fs::write(project.join(".rustfmt.toml"), "hard_tabs = true").unwrap();
+            cargo(&project, "fmt --all").await;
+            balsa(&project, &["module", "generate", "--check"]).await.ends(0);
+            let upgraded = balsa(&project, &["module", "upgrade"]).await.ends(0);
+            assert_eq!(upgraded.trim(), "balsa-sdk is up to date");
+        }
     }
 }

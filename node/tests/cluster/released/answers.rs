@@ -181,27 +181,33 @@ async fn project_in_typescript(name: &str) -> Option<Project> {
     Some(project)
 }
 
-#[tokio::test]
-async fn a_project_in_rust_deploys_and_keeps_its_answers() {
-    let Some(release) = Release::newest() else { return };
-    let _turn = turn().await;
-    let project = Project::new(release, "answers", "rust").await;
+mod long {
+    use super::*;
 
-    // In the shared target directory, cargo tells one SDK from another by the name of its folder.
-    fs::rename(project.dir.join("balsa-sdk"), project.dir.join("answers-sdk")).unwrap();
-    project.edit("Cargo.toml", "\"balsa-sdk\"", "\"answers-sdk\"");
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn a_project_in_rust_deploys_and_keeps_its_answers() {
+        let Some(release) = Release::newest() else { return };
+        let _turn = turn().await;
+        let project = Project::new(release, "answers", "rust").await;
 
-    let response = "AddResponse { total, text: cases::answer(ctx, &request.name)? }";
-    project.write("src/cases.rs", RUST_CASES);
-    project.edit("src/lib.rs", "struct Module;", "struct Module; mod cases;");
-    project.edit("src/lib.rs", "[TOTALS]", "[TOTALS, cases::NOTE, cases::SEATS]");
-    project.edit("src/lib.rs", "AddResponse { total }", response);
-    project.assert_it_deploys_and_keeps_its_answers("Answers", RUST_CASES).await;
-}
+        // In the shared target directory, cargo tells one SDK from another by the name of its folder.
+        fs::rename(project.dir.join("balsa-sdk"), project.dir.join("answers-sdk")).unwrap();
+        project.edit("Cargo.toml", "\"balsa-sdk\"", "\"answers-sdk\"");
 
-#[tokio::test]
-async fn a_project_in_typescript_deploys_and_keeps_its_answers() {
-    let Some(project) = project_in_typescript("replies").await else { return };
-    let _turn = turn().await;
-    project.assert_it_deploys_and_keeps_its_answers("Replies", TYPESCRIPT_CASES).await;
+        let response = "AddResponse { total, text: cases::answer(ctx, &request.name)? }";
+        project.write("src/cases.rs", RUST_CASES);
+        project.edit("src/lib.rs", "struct Module;", "struct Module; mod cases;");
+        project.edit("src/lib.rs", "[TOTALS]", "[TOTALS, cases::NOTE, cases::SEATS]");
+        project.edit("src/lib.rs", "AddResponse { total }", response);
+        project.assert_it_deploys_and_keeps_its_answers("Answers", RUST_CASES).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn a_project_in_typescript_deploys_and_keeps_its_answers() {
+        let Some(project) = project_in_typescript("replies").await else { return };
+        let _turn = turn().await;
+        project.assert_it_deploys_and_keeps_its_answers("Replies", TYPESCRIPT_CASES).await;
+    }
 }

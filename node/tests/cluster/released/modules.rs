@@ -122,44 +122,52 @@ async fn a_project_works_with_its_own_sdk_and_with_this_one() {
     assert_eq!(warned, usize::from(is_old), "{}", dev.log());
 }
 
-/// They use much more of the SDK than a new project, and its build scripts' functions too.
-#[tokio::test]
-async fn the_example_modules_compile_with_this_sdk() {
-    let Some(release) = Release::newest() else { return };
-    let _turn = turn().await;
-    let workspace = target_dir().with_file_name("released-modules");
-    let _ = fs::remove_dir_all(&workspace);
-    fs::create_dir(&workspace).unwrap();
+mod long {
+    use super::*;
 
-    // Of the release's crates, those that use the SDK.
-    let released: toml::Table = release.text("Cargo.toml").parse().unwrap();
-    let members = released["workspace"]["members"].as_array().unwrap();
-    let modules: Vec<_> = members.iter().map(|member| member.as_str().unwrap()).collect();
-    let uses_sdk =
-        |member: &&str| release.text(&format!("{member}/Cargo.toml")).contains("\nbalsa-sdk = {");
-    let modules: Vec<_> = modules.into_iter().filter(uses_sdk).collect();
-    assert!(modules.contains(&"modules/counter"), "{modules:?}");
-    // Modules also import the messages of other directories.
-    let archive = Release::git(&[&["archive", release.commit, "*.proto"], &modules[..]].concat());
-    fs::write(workspace.join("modules.tar"), archive).unwrap();
-    // `sed` takes the changelog's upgrade step: each effect gets a name.
-    let unpack = "tar -xmf modules.tar --exclude sdk/build; cp \"$0/Cargo.lock\" .; \
+    /// They use much more of the SDK than a new project, and its build scripts' functions too.
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn the_example_modules_compile_with_this_sdk() {
+        let Some(release) = Release::newest() else { return };
+        let _turn = turn().await;
+        let workspace = target_dir().with_file_name("released-modules");
+        let _ = fs::remove_dir_all(&workspace);
+        fs::create_dir(&workspace).unwrap();
+
+        // Of the release's crates, those that use the SDK.
+        let released: toml::Table = release.text("Cargo.toml").parse().unwrap();
+        let members = released["workspace"]["members"].as_array().unwrap();
+        let modules: Vec<_> = members.iter().map(|member| member.as_str().unwrap()).collect();
+        let uses_sdk = |member: &&str| {
+            release.text(&format!("{member}/Cargo.toml")).contains("\nbalsa-sdk = {")
+        };
+        let modules: Vec<_> = modules.into_iter().filter(uses_sdk).collect();
+        assert!(modules.contains(&"modules/counter"), "{modules:?}");
+        // Modules also import the messages of other directories.
+        let archive =
+            Release::git(&[&["archive", release.commit, "*.proto"], &modules[..]].concat());
+        fs::write(workspace.join("modules.tar"), archive).unwrap();
+        // `sed` takes the changelog's upgrade step: each effect gets a name.
+        let unpack = "tar -xmf modules.tar --exclude sdk/build; cp \"$0/Cargo.lock\" .; \
                   find . -name '*.rs' | xargs sed -i 's/\\.send(ctx, &/.name(\"effect\")&/'; \
                   tar -c -C \"$0\" --exclude sdk/fixture --exclude sdk/typescript sdk | tar -xm";
-    succeeds(Command::new("sh").args(["-ec", unpack]).arg(root()).current_dir(&workspace)).await;
+        succeeds(Command::new("sh").args(["-ec", unpack]).arg(root()).current_dir(&workspace))
+            .await;
 
-    let mut manifest: toml::Table =
-        fs::read_to_string(root().join("Cargo.toml")).unwrap().parse().unwrap();
-    let table = manifest["workspace"].as_table_mut().unwrap();
-    // Helpers of their tests become members too, and do not compile for wasm.
-    table["default-members"] = modules.clone().into();
-    table["members"] = modules.into();
-    fs::write(workspace.join("Cargo.toml"), manifest.to_string()).unwrap();
+        let mut manifest: toml::Table =
+            fs::read_to_string(root().join("Cargo.toml")).unwrap().parse().unwrap();
+        let table = manifest["workspace"].as_table_mut().unwrap();
+        // Helpers of their tests become members too, and do not compile for wasm.
+        table["default-members"] = modules.clone().into();
+        table["members"] = modules.into();
+        fs::write(workspace.join("Cargo.toml"), manifest.to_string()).unwrap();
 
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["check", "--offline", "--profile", "wasm", "--target", "wasm32-wasip1"]);
-    // With the dependencies that `make modules` has compiled. `.ci/previous` explains the wrapper.
-    let shared = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("wasm");
-    cargo.env("CARGO_TARGET_DIR", shared).env("RUSTC_WORKSPACE_WRAPPER", "env");
-    succeeds(cargo.current_dir(&workspace)).await;
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.args(["check", "--offline", "--profile", "wasm", "--target", "wasm32-wasip1"]);
+        // With the dependencies that `make modules` has compiled. `.ci/previous` explains the wrapper.
+        let shared = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("wasm");
+        cargo.env("CARGO_TARGET_DIR", shared).env("RUSTC_WORKSPACE_WRAPPER", "env");
+        succeeds(cargo.current_dir(&workspace)).await;
+    }
 }

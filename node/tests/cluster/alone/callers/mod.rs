@@ -70,19 +70,8 @@ const USUAL: [Language; 4] =
     [Language::CommandLine, Language::TypeScript, Language::Python, Language::NodeJs];
 
 #[tokio::test]
-async fn all_clients_outlast_each_fault() {
-    let faults = [
-        Fault::Killed(Role::Leader),
-        Fault::Frozen(Role::Follower),
-        Fault::CutOff(Role::Follower),
-        Fault::LostMajority(Role::Follower),
-        Fault::LostReplies,
-        Fault::Migration,
-        // Longer than the leases.
-        Fault::Outage(16),
-        Fault::RestartWithNewAddresses,
-    ];
-    table(&USUAL, &faults).await;
+async fn the_usual_clients_outlast_a_killed_leader_and_lost_replies() {
+    table(&USUAL, &[Fault::Killed(Role::Leader), Fault::LostReplies]).await;
 }
 
 #[tokio::test]
@@ -90,7 +79,7 @@ async fn past_the_window_of_a_key_the_outcome_is_unknown() {
     past_the_window(&USUAL, Some(Duration::from_secs(5))).await;
 }
 
-/// Also Go and Java, each role, and the default window of keys.
+/// Also Go and Java, each fault and role, and the default window of keys.
 mod long {
     use super::Fault::*;
     use super::Language::*;

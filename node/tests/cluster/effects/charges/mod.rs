@@ -236,33 +236,11 @@ async fn seats_and_money_add_up_though_leaders_are_killed_and_paused() {
     sell_while_leaders_fail(&in_rust()).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn seats_and_money_add_up_in_typescript() {
-    let Some(booking) = in_typescript() else { return };
-    sell_while_leaders_fail(&booking).await;
-}
-
 async fn sell_while_leaders_fail(booking: &[u8]) {
     let mut cluster = Cluster::stopped(Setup::default()).await;
     let sale = Sale::start(&mut cluster, booking, 1500).await;
     sale.suffer(&mut cluster, &[Fault::KilledLeader, Fault::PausedLeader]).await;
     sale.check(&mut cluster).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rust_and_typescript_take_over_timers_and_charges_from_each_other() {
-    let (rust, Some(typescript)) = (in_rust(), in_typescript()) else { return };
-    let mut cluster = Cluster::stopped(Setup::default()).await;
-    let sale = Sale::start(&mut cluster, &rust, 6000).await;
-    let (mut there, mut back) = (false, false);
-    for _ in 0..5 {
-        there |= sale.hand_over(&cluster, &typescript).await;
-        back |= sale.hand_over(&cluster, &rust).await;
-        if there && back {
-            return sale.check(&mut cluster).await;
-        }
-    }
-    panic!("nothing was in flight: {there} for TypeScript, {back} for Rust");
 }
 
 mod long {
@@ -299,5 +277,29 @@ mod long {
         }
         sale.suffer(&mut cluster, &[KilledCluster]).await;
         sale.check(&mut cluster).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn seats_and_money_add_up_in_typescript() {
+        let Some(booking) = in_typescript() else { return };
+        sell_while_leaders_fail(&booking).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long"]
+    async fn rust_and_typescript_take_over_timers_and_charges_from_each_other() {
+        let (rust, Some(typescript)) = (in_rust(), in_typescript()) else { return };
+        let mut cluster = Cluster::stopped(Setup::default()).await;
+        let sale = Sale::start(&mut cluster, &rust, 6000).await;
+        let (mut there, mut back) = (false, false);
+        for _ in 0..5 {
+            there |= sale.hand_over(&cluster, &typescript).await;
+            back |= sale.hand_over(&cluster, &rust).await;
+            if there && back {
+                return sale.check(&mut cluster).await;
+            }
+        }
+        panic!("nothing was in flight: {there} for TypeScript, {back} for Rust");
     }
 }

@@ -18,37 +18,6 @@ use crate::harness::{balsa, until};
 
 const PANIC: &str = "no discount for customer-49";
 
-#[tokio::test]
-async fn a_version_in_rust_that_fails_for_one_request_in_fifty_is_rejected() {
-    let project = till::project_in_rust().await;
-    let sound = till::build(&project).await;
-    let faulty = variant(&sound, "adds");
-    let corrected = salted(&sound, "corrected");
-
-    let rig = &Rig::start(&sound).await;
-    rig.under_load(async {
-        the_files_and_a_push_are_rejected(rig, &faulty, "apply_discount").await;
-        only_a_backup_operator_sees_the_data(rig).await;
-        a_query_at_a_follower_rejects(rig, &variant(&sound, "gets"), &id_of(&faulty)).await;
-        a_broken_invariant_rejects(rig, &variant(&sound, "rule")).await;
-    })
-    .await;
-    a_rejection_outlasts_a_quiet_moment(rig, &faulty).await;
-    an_idle_cluster_rejects_under_a_new_leader(rig, &sound).await;
-    rig.under_load(the_corrected_version_passes(rig, &corrected)).await;
-    no_trial_has_left_a_trace(rig).await;
-
-    rig.tolerates_traps.set(true);
-    rig.under_load(async {
-        let (_, row) = rig.push(&faulty, &format!("--allow {}", id_of(&faulty)), 0).await;
-        assert_activated(&row, TrialVerdict::Accepted);
-        a_rollback_gets_no_trial(rig, &faulty, &corrected).await;
-        a_trial_can_be_skipped(rig, &faulty, &corrected).await;
-    })
-    .await;
-    rig.cluster.assert_same_state().await;
-}
-
 /// The id that accepts the findings of this version's trial.
 fn id_of(wasm: &[u8]) -> String {
     let digits: String = ModuleHash::of(wasm).0[..6].iter().map(|it| format!("{it:02x}")).collect();
@@ -254,5 +223,37 @@ mod long {
             the_corrected_version_passes(rig, &salted(&sound, "corrected")).await;
         })
         .await;
+    }
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn a_version_in_rust_that_fails_for_one_request_in_fifty_is_rejected() {
+        let project = till::project_in_rust().await;
+        let sound = till::build(&project).await;
+        let faulty = variant(&sound, "adds");
+        let corrected = salted(&sound, "corrected");
+
+        let rig = &Rig::start(&sound).await;
+        rig.under_load(async {
+            the_files_and_a_push_are_rejected(rig, &faulty, "apply_discount").await;
+            only_a_backup_operator_sees_the_data(rig).await;
+            a_query_at_a_follower_rejects(rig, &variant(&sound, "gets"), &id_of(&faulty)).await;
+            a_broken_invariant_rejects(rig, &variant(&sound, "rule")).await;
+        })
+        .await;
+        a_rejection_outlasts_a_quiet_moment(rig, &faulty).await;
+        an_idle_cluster_rejects_under_a_new_leader(rig, &sound).await;
+        rig.under_load(the_corrected_version_passes(rig, &corrected)).await;
+        no_trial_has_left_a_trace(rig).await;
+
+        rig.tolerates_traps.set(true);
+        rig.under_load(async {
+            let (_, row) = rig.push(&faulty, &format!("--allow {}", id_of(&faulty)), 0).await;
+            assert_activated(&row, TrialVerdict::Accepted);
+            a_rollback_gets_no_trial(rig, &faulty, &corrected).await;
+            a_trial_can_be_skipped(rig, &faulty, &corrected).await;
+        })
+        .await;
+        rig.cluster.assert_same_state().await;
     }
 }
