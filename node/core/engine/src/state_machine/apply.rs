@@ -118,7 +118,7 @@ impl StateMachine {
 
         assert!(!self.txn.has_written(), "entry {got} would take over writes from before it");
         debug_assert!(self.effects.is_empty(), "entry {got} would report effects from before it");
-        let mut fold = Fold::begin(self.view.progress.digest(), entry);
+        let mut fold = std::mem::take(&mut self.fold).next(self.view.progress.digest(), entry);
         let time_ms = self.view.progress.time_ms;
         let changed_bytes = self.txn.view().recent_bytes();
         self.budget = None;
@@ -146,7 +146,8 @@ impl StateMachine {
         assert!(reply.index <= entry.index, "entry {got} has the outcome of a later one");
         assert!(progress.time_ms >= time_ms, "entry {got} has set log time back");
         let digest = fold.finish(progress.time_ms, reply.replayed, &reply.outcome);
-        progress.digest = digest.0.to_vec();
+        self.fold = fold;
+        digest.0[..].clone_into(&mut progress.digest);
         progress.last_applied = Some(entry.log_id());
         self.digests.push((entry.index, digest));
         Ok(reply)

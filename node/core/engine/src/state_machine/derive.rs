@@ -62,8 +62,8 @@ impl Fork {
 }
 
 impl State for Excerpt {
-    fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, HostFault> {
-        Ok(if key == self.work_key { self.work.clone() } else { None })
+    fn read(&mut self, key: &[u8], read: &mut dyn FnMut(&[u8])) -> Result<bool, HostFault> {
+        Ok(self.work.as_deref().filter(|_| key == self.work_key).map(read).is_some())
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), HostFault> {

@@ -58,7 +58,7 @@ pub const RECENT_MAX: usize = 16 * 1024;
 const PENDING_BYTES: usize = 16 * blake3::CHUNK_LEN;
 
 /// One step of the rolling digest, while its entry is being applied.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Fold {
     /// Has what came before `pending`, if anything.
     hasher: Option<Box<blake3::Hasher>>,
@@ -69,16 +69,23 @@ pub struct Fold {
 impl Fold {
     /// `previous` is the digest after the entry before this one.
     pub fn begin(previous: Digest, entry: &Entry) -> Self {
-        let mut fold = Self { hasher: None, pending: Vec::with_capacity(PENDING_BYTES) };
-        fold.add(b"balsa.digest.1").add(&previous.0);
-        fold.number(entry.index);
-        fold.number(entry.term);
+        Self::default().next(previous, entry)
+    }
+
+    /// The same, in the memory of a finished step.
+    pub(super) fn next(mut self, previous: Digest, entry: &Entry) -> Self {
+        self.hasher = None;
+        self.pending.clear();
+        self.pending.reserve_exact(PENDING_BYTES);
+        self.add(b"balsa.digest.1").add(&previous.0);
+        self.number(entry.index);
+        self.number(entry.term);
         match &entry.payload {
-            None => fold.payload(0, b""),
-            Some(Payload::Command(command)) => fold.payload(1, command),
-            Some(Payload::Membership(membership)) => fold.payload(2, &membership.encode_to_vec()),
+            None => self.payload(0, b""),
+            Some(Payload::Command(command)) => self.payload(1, command),
+            Some(Payload::Membership(membership)) => self.payload(2, &membership.encode_to_vec()),
         }
-        fold
+        self
     }
 
     /// Adds a write; `None` is a delete.
@@ -89,7 +96,7 @@ impl Fold {
     }
 
     /// Adds log time and the encoded outcome; `replayed` if that is a stored one.
-    pub fn finish(mut self, time_ms: u64, replayed: bool, outcome: &[u8]) -> Digest {
+    pub fn finish(&mut self, time_ms: u64, replayed: bool, outcome: &[u8]) -> Digest {
         self.add(&[0]);
         self.number(time_ms);
         self.add(&[replayed.into()]);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use super::fork::Fork;
 use super::sessions::Sessions;
 use crate::guest_log::Tally;
-use crate::storage::{self, Incoming, Overlay, ReadView, Row, Txn, keys};
+use crate::storage::{self, Incoming, Overlay, ReadView, Txn, keys};
 use crate::wasm::{HostFault, Module};
 
 /// Makes a temporary file, which is removed when it is dropped.
@@ -85,7 +85,7 @@ impl ScratchFile {
         permit(FileWrite { rows: self.rows, bytes })?;
 
         self.incoming.insert(rows).map_err(HostFault::from)?;
-        self.rows += count(rows);
+        self.rows += rows.len() as u64;
         self.bytes += added_bytes;
         self.cached_bytes = UNWRITTEN_BYTES_MAX.min(self.cached_bytes + added_bytes);
         Ok(())
@@ -170,7 +170,7 @@ impl Fork {
     ) -> Result<(), E> {
         let file = self.backing.file.as_mut().expect("the fork is on disk");
         let changes = self.machine.txn.view().recent_changes();
-        file.write(&changes, count(&changes), permit)?;
+        file.write(&changes, changes.len() as u64, permit)?;
 
         let state = file.finish()?;
         self.continue_on(state);
@@ -198,7 +198,7 @@ fn read_part(
             next = Some(key.to_vec());
             return ControlFlow::Break(());
         }
-        rows.insert(Row::new(&[key], Some(value)));
+        rows.insert(key, Some(value));
         bytes += row_bytes(key, Some(value));
         ControlFlow::Continue(())
     })?;
@@ -207,8 +207,4 @@ fn read_part(
 
 fn row_bytes(key: &[u8], value: Option<&[u8]>) -> u64 {
     ROW_BYTES + (key.len() + value.map_or(0, <[u8]>::len)) as u64
-}
-
-fn count(rows: &Overlay) -> u64 {
-    rows.range(&[], None).count() as u64
 }

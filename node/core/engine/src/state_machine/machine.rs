@@ -21,7 +21,7 @@ use prost::Message;
 use super::budget::Budget;
 use super::changes::{ChangeFeed, Changes};
 use super::checkpoint::Checkpoints;
-use super::digest::Recent;
+use super::digest::{Fold, Recent};
 use super::effects::{EffectEvent, Outboxes};
 use super::fork::Deviation;
 use super::fork_file::ScratchFiles;
@@ -78,6 +78,8 @@ pub struct StateMachine {
     pub(super) uploads: Uploads,
     /// The budget of the entry that is being applied.
     pub(super) budget: Option<Budget>,
+    /// The last step of the digest, whose memory the next entry uses.
+    pub(super) fold: Fold,
     /// Digests of the batch that is being applied.
     pub(super) digests: Vec<(u64, Digest)>,
     /// What the entry that is being applied has done with effects.
@@ -172,6 +174,7 @@ impl StateMachine {
             sessions: Sessions::default(),
             uploads: uploads::load(&view.state)?,
             budget: None,
+            fold: Fold::default(),
             digests: Vec::new(),
             effects: Vec::new(),
             shared: Arc::new(shared),

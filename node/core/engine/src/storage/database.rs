@@ -30,13 +30,13 @@ use self::compaction::{Compaction, Step, Stepped};
 use self::rows::{append, put};
 use super::damage::Reporter;
 use super::directory::Directory;
-use super::layer::Layer;
+use super::memory::{Change, Gaps, Layer};
 use super::pace::Pace;
 use super::pages::{Backend, Pages};
 use super::scrub::Scrub;
 use super::usage::Usage;
 use super::view::{Base, open_table};
-use super::{Disk, Error, Overlay, ReadView, Report, Row, Scrubbed, Txn, io_error};
+use super::{Disk, Error, Overlay, ReadView, Report, Scrubbed, Txn, io_error};
 use crate::read_ahead::{Job, ReadAhead};
 
 /// A received file is written after so many bytes of rows. Until then, its pages take memory.
@@ -82,8 +82,6 @@ pub(crate) struct Frozen {
     cache_bytes: usize,
     read_ahead: Arc<ReadAhead>,
     changes: Layer,
-    /// The changes in order of their keys, once they are being written.
-    rows: Vec<Row>,
     /// The usage of the file before these changes.
     usage: Usage,
     step: Option<Step>,
@@ -257,7 +255,7 @@ impl Database {
     pub(crate) fn begin_checkpoint(&mut self, txn: &mut Txn) -> Frozen {
         self.file.pages.pace.slow_down();
         assert!(txn.view.older.bytes() == 0, "a checkpoint is under way, or has failed");
-        txn.view.older = std::mem::take(&mut txn.view.recent);
+        txn.view.older = txn.view.recent.freeze();
         Frozen { step: self.begin_step(), ..self.file.frozen(txn.view.older.clone(), self.usage) }
     }
 
@@ -280,6 +278,7 @@ impl Database {
             self.end_step(stepped)?;
         }
         let replaced = std::mem::replace(&mut txn.view.base, self.base.clone());
+        txn.known.file_gaps = Gaps::default();
         self.replaced.retain(|base| base.strong_count() > 0);
         self.replaced.push(Arc::downgrade(&replaced));
         Ok(std::mem::take(&mut txn.view.older))
@@ -336,12 +335,13 @@ impl Database {
 impl Frozen {
     /// Makes the changes durable, all together.
     pub(crate) fn write(mut self) -> Result<Written, Error> {
-        self.rows = self.changes.iter().collect();
-        debug_assert!(self.rows.is_sorted_by(|a, b| a < b), "changed rows are out of order");
         let step = self.step.take();
-        let (usage, stepped) = self.pages.guard(|| match step {
-            Some(step) => step.make(&self).map(|(usage, stepped)| (usage, Some(stepped))),
-            None => Ok((self.commit()?, None)),
+        let (usage, stepped) = self.changes.with_changes(|rows| {
+            debug_assert!(rows.is_sorted_by(|a, b| a.0 < b.0), "changed rows are out of order");
+            self.pages.guard(|| match step {
+                Some(step) => step.make(&self, rows).map(|(usage, stepped)| (usage, Some(stepped))),
+                None => Ok((self.commit(rows)?, None)),
+            })
         })?;
         Ok(Written { base: self.base()?, usage, stepped })
     }
@@ -356,30 +356,30 @@ impl Frozen {
         &self,
         redb: &redb::Database,
         txn: &WriteTransaction,
-        rows: &[Row],
+        rows: &[Change<'_>],
     ) -> Result<i64, Error> {
         // A new file has no table yet.
         let stored = if rows.is_empty() { None } else { Some(Arc::new(open_table(redb)?)) };
-        let job_for = |row: &Row| {
+        let job_for = |(key, _): &Change<'_>| {
             let stored = stored.clone().expect("there are rows");
-            let row = row.clone();
-            Job::new(move || Ok(stored.get(row.key()).map(drop).map_err(Error::from)?))
+            let key = key.to_vec();
+            Job::new(move || Ok(stored.get(&key[..]).map(drop).map_err(Error::from)?))
         };
         let mut window = self.read_ahead.window(rows);
-        put(txn, rows.iter().map(Row::change), &mut || {
+        put(txn, rows.iter().copied(), &mut || {
             self.pages.pace.share_cpu();
             window.advance(job_for);
         })
     }
 
-    fn commit(&self) -> Result<Usage, Error> {
+    fn commit(&self, rows: &[Change<'_>]) -> Result<Usage, Error> {
         // redb frees pages only in a commit, and only if no reader uses them. This empty commit
         // frees the pages that the last checkpoint replaced, so that this checkpoint reuses them.
-        if !self.rows.is_empty() {
+        if !rows.is_empty() {
             begin_durable(&self.redb)?.commit()?;
         }
         let txn = begin_durable(&self.redb)?;
-        let usage = self.usage.grown(self.put(&self.redb, &txn, &self.rows)?);
+        let usage = self.usage.grown(self.put(&self.redb, &txn, rows)?);
         usage.store(&txn)?;
         txn.commit()?;
         Ok(usage)
@@ -498,14 +498,12 @@ impl OpenFile {
     }
 
     fn frozen(&self, changes: Layer, usage: Usage) -> Frozen {
-        let rows = Vec::new();
         Frozen {
             redb: self.redb.clone(),
             pages: self.pages.clone(),
             cache_bytes: self.cache_bytes,
             read_ahead: self.read_ahead.clone(),
             changes,
-            rows,
             usage,
             step: None,
         }

@@ -1,7 +1,7 @@
 //! The state, as a map from bytes to bytes. [`keys`] is its schema.
 //!
-//! [`Database`] is a redb file with the last checkpoint. Later changes are in memory, in a
-//! [`layer`]. A [`ReadView`] combines both, and the state machine and modules change it through a
+//! [`Database`] is a redb file with the last checkpoint. Later changes are in [`memory`].
+//! A [`ReadView`] combines both, and the state machine and modules change it through a
 //! [`Txn`].
 //!
 //! **The Raft log is the only write-ahead log.** After a crash it is applied again from the last
@@ -21,19 +21,15 @@ mod database;
 mod directory;
 mod disk;
 mod fence;
-mod filter;
-mod gaps;
 mod gathered;
 mod hints;
 mod image;
 pub mod keys;
-mod layer;
-mod overlay;
+mod memory;
+mod module_state;
 mod pace;
 mod pages;
-mod queue_heads;
 mod reads;
-mod row_cache;
 mod saved;
 mod scrub;
 mod stamp;
@@ -54,12 +50,13 @@ pub(crate) use database::{Frozen, Offer, Watch, Written};
 pub use directory::needs_conversion;
 pub use disk::{Capacity, Disk, File, Files};
 pub use fence::Fence;
-pub use overlay::{Overlay, Row};
+pub use memory::Overlay;
+pub use module_state::ModuleState;
 pub(crate) use reads::Reads;
 pub(crate) use saved::SavedRows;
 pub use scrub::{SCRUB_BYTES_PER_SECOND, Scrubbed};
 pub(crate) use trail::{Stretch, Trail};
-pub use txn::{ModuleState, OwnedRow, Txn};
+pub use txn::{OwnedRow, Txn};
 pub use unnamed::UnnamedFiles;
 pub use view::{ReadView, Visit};
 

@@ -1,7 +1,7 @@
 //! Rows that a test host returns to, again and again.
 
-use super::layer::Layer;
-use super::{ReadView, Row, Txn};
+use super::memory::Layer;
+use super::{ReadView, Txn};
 
 /// Changed rows that each return copies. More are moved to a layer that all returns share.
 const COPIED_MAX: usize = 256;
@@ -10,25 +10,20 @@ const COPIED_MAX: usize = 256;
 #[derive(Debug, Clone)]
 pub(crate) struct SavedRows {
     pub(crate) below: ReadView,
-    recent: Vec<Row>,
+    recent: Layer,
 }
 
 impl SavedRows {
     /// It may take the layer that a checkpoint needs, so none can follow a return.
     pub(crate) fn of(view: &ReadView) -> Self {
         let mut below = ReadView { recent: Layer::default(), ..view.clone() };
-        let mut recent: Vec<_> = view.recent.iter().collect();
-        if recent.len() > COPIED_MAX {
-            below.older = Layer::default();
-            let rows = view.older.iter().chain(std::mem::take(&mut recent));
-            rows.for_each(|row| below.older.insert(row));
-        }
+        let mut recent = Layer::default();
+        let is_small = view.recent.with_changes(|rows| rows.len() <= COPIED_MAX);
+        if is_small { &mut recent } else { &mut below.older }.extend(&view.recent);
         Self { below, recent }
     }
 
     pub(crate) fn begin(&self) -> Txn {
-        let mut recent = Layer::default();
-        self.recent.iter().for_each(|row| recent.insert(row.clone()));
-        Txn::new(ReadView { recent, ..self.below.clone() })
+        Txn::new(ReadView { recent: self.recent.clone(), ..self.below.clone() })
     }
 }

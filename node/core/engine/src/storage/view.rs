@@ -20,9 +20,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use redb::{ReadOnlyTable, ReadableDatabase, TableHandle};
 
 use super::database::STATE;
-use super::layer::Layer;
+use super::memory::{Cursor, Hashed, Layer, Read, Value, step};
 use super::pages::Pages;
-use super::{Error, Overlay, Row, bypass, usage};
+use super::{Error, Overlay, bypass, usage};
 
 /// Rows of other batches that a scan steps over before they count like tombstones. There are many
 /// only while an old view is held.
@@ -75,6 +75,19 @@ impl Base {
         }))
     }
 
+    /// Whether `key` has a row.
+    pub(super) fn read(&self, key: &[u8], read: &mut Read<'_>) -> Result<bool, Error> {
+        self.pages.guard(|| Ok(self.table.get(key)?.map(|value| read(value.value())).is_some()))
+    }
+
+    /// The first key from `start` on.
+    pub(super) fn next_key(&self, start: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        self.pages.guard(|| {
+            let first = self.table.range::<&[u8]>(start..)?.next().transpose()?;
+            Ok(first.map(|(key, _)| key.value().to_vec()))
+        })
+    }
+
     pub(super) fn for_full_scan(self: &Arc<Self>) -> Result<Arc<Self>, Error> {
         if !self.exceeds_cache {
             return Ok(self.clone());
@@ -121,7 +134,7 @@ impl ReadView {
     /// The changes since the last checkpoint began, or since the fork.
     pub(crate) fn recent_changes(&self) -> Overlay {
         let mut changes = Overlay::default();
-        self.recent.iter().for_each(|row| changes.insert(row));
+        self.recent.with_changes(|rows| rows.iter().for_each(|row| changes.insert(row.0, row.1)));
         changes
     }
 
@@ -137,51 +150,42 @@ impl ReadView {
 
     /// The value under `key`.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        self.base.pages.guard(|| match self.changed(key) {
-            Some(row) => Ok(row.value().map(<[u8]>::to_vec)),
-            None => Ok(self.base.table.get(key)?.map(|value| value.value().to_vec())),
-        })
+        let mut found = None;
+        self.read(Hashed::new(key), &mut |value| found = Some(value.to_vec()))?;
+        Ok(found)
     }
 
     /// The length of that value, without a copy of it.
     pub fn value_len(&self, key: &[u8]) -> Result<Option<usize>, Error> {
-        self.base.pages.guard(|| match self.changed(key) {
-            Some(row) => Ok(row.value().map(<[u8]>::len)),
-            None => Ok(self.base.table.get(key)?.map(|value| value.value().len())),
-        })
+        let mut len = None;
+        self.read(Hashed::new(key), &mut |value| len = Some(value.len()))?;
+        Ok(len)
     }
 
-    /// A key up to which there is no row from `start` on; `None` if there is none at all. It may be
-    /// that of a deleted row, since there is no bound to the steps over those.
-    pub(super) fn next_key(&self, start: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        let stored = self.base.pages.guard(|| {
-            let first = self.base.table.range::<&[u8]>(start..)?.next().transpose()?;
-            Ok(first.map(|(key, _)| key.value().to_vec()))
-        })?;
-        let layers = [&self.recent, &self.older].into_iter().chain(&self.oldest);
-        let changed = layers.filter_map(|layer| layer.range(start, None, false).next());
-        Ok(changed.map(|row| row.key().to_vec()).chain(stored).min())
+    /// Whether `key` has a row.
+    fn read(&self, key: Hashed<'_>, read: &mut Read<'_>) -> Result<bool, Error> {
+        self.base.pages.check()?;
+        self.read_changed(key, read).map_or_else(|| self.base.read(key.bytes, read), Ok)
+    }
+
+    /// Whether `key` has a row, if it was changed since the file was written.
+    pub(super) fn read_changed(&self, key: Hashed<'_>, read: &mut Read<'_>) -> Option<bool> {
+        self.recent.read(key, read).or_else(|| self.read_changed_earlier(key, read))
+    }
+
+    fn read_changed_earlier(&self, key: Hashed<'_>, read: &mut Read<'_>) -> Option<bool> {
+        self.older.read(key, read).or_else(|| self.oldest.as_ref()?.read(key, read))
     }
 
     /// Sets the value of a key, or deletes it.
-    pub(super) fn change(&mut self, row: Row) {
+    pub(super) fn change(&mut self, key: Hashed<'_>, value: Option<Value<'_>>) {
         // A row that is only in memory leaves no tombstone.
-        let is_below = || match self.changed_earlier(row.key()) {
-            Some(older) => older.value().is_some(),
-            None => !matches!(self.base.table.get(row.key()), Ok(None)),
-        };
-        match row.value() {
-            None if !is_below() => self.recent.forget(row.key()),
-            _ => self.recent.insert(row),
+        let is_stored = || !matches!(self.base.table.get(key.bytes), Ok(None));
+        let is_below = || self.read_changed_earlier(key, &mut |_| ()).unwrap_or_else(is_stored);
+        match value {
+            None if !is_below() => self.recent.forget(key),
+            _ => self.recent.insert(key, value),
         }
-    }
-
-    fn changed(&self, key: &[u8]) -> Option<Row> {
-        self.recent.get(key).or_else(|| self.changed_earlier(key))
-    }
-
-    fn changed_earlier(&self, key: &[u8]) -> Option<Row> {
-        self.older.get(key).or_else(|| self.oldest.as_ref()?.get(key))
     }
 
     /// Calls `visit` for each row from `start` up to `end` (not included; `None`: to the last), in
@@ -239,52 +243,51 @@ impl ReadView {
             Some(end) => self.base.table.range::<&[u8]>(start..end)?,
             None => self.base.table.range::<&[u8]>(start..)?,
         };
-        let mut top = top.rows(start, end);
-        let mut top = std::iter::from_fn(|| step(&mut top, reverse).cloned());
-        let [mut recent, mut older] =
-            [&self.recent, &self.older].map(|it| it.range(start, end, reverse));
-        let mut oldest = self.oldest.as_ref().map(|it| it.range(start, end, reverse));
-        let mut oldest = std::iter::from_fn(|| oldest.as_mut()?.next());
-        let mut layers: [&mut dyn Iterator<Item = Row>; 4] =
-            [&mut top, &mut recent, &mut older, &mut oldest];
-        let mut row = step(&mut stored, reverse).transpose()?;
-        let mut tops = layers.each_mut().map(Iterator::next);
+        let mut stored_row = step(&mut stored, reverse).transpose()?;
+        let mut top = top.range(start, end);
+        let mut top_row = step(&mut top, reverse);
+        let mut layers = [Some(&self.recent), Some(&self.older), self.oldest.as_ref()]
+            .map(|layer| Some(Cursor::new(layer?, start, end, reverse)));
         let is_before =
             |left: &[u8], right: &[u8]| if reverse { left > right } else { left < right };
-        loop {
+
+        'scan: loop {
             // Of layers that have the same key, the first one counts.
-            let changed = tops.iter().flatten().reduce(|first, other| {
-                if is_before(other.key(), first.key()) { other } else { first }
-            });
-            if let Some((key, value)) = &row
-                && changed.is_none_or(|above| is_before(key.value(), above.key()))
+            let rows = layers.each_ref().map(|layer| layer.as_ref()?.row());
+            let changed = top_row.into_iter().chain(rows.into_iter().flatten());
+            let changed = changed
+                .reduce(|first, other| if is_before(other.0, first.0) { other } else { first });
+            while let Some((key, value)) = &stored_row
+                && changed.is_none_or(|(above, _)| is_before(key.value(), above))
             {
                 if visit(key.value(), value.value()).is_break() {
-                    break;
+                    break 'scan;
                 }
-                row = step(&mut stored, reverse).transpose()?;
-                continue;
+                stored_row = step(&mut stored, reverse).transpose()?;
             }
-            let Some(changed) = changed.cloned() else { break };
-            debug_assert!(
-                start <= changed.key() && end.is_none_or(|end| changed.key() < end),
-                "a scan has left its range"
-            );
-            match changed.value().map(|value| visit(changed.key(), value)) {
+
+            let Some((key, value)) = changed else { break };
+            debug_assert!(start <= key && end.is_none_or(|end| key < end), "a scan left its range");
+            match value.map(|value| visit(key, value)) {
                 Some(ControlFlow::Break(())) => break,
                 Some(ControlFlow::Continue(())) => {}
                 None => *skipped += 1,
             }
-            if row.as_ref().is_some_and(|(below, _)| below.value() == changed.key()) {
-                row = step(&mut stored, reverse).transpose()?;
+
+            if stored_row.as_ref().is_some_and(|(below, _)| below.value() == key) {
+                stored_row = step(&mut stored, reverse).transpose()?;
             }
-            for (layer, top) in layers.iter_mut().zip(&mut tops) {
-                if top.as_ref() == Some(&changed) {
-                    *top = layer.next();
-                }
+            if top_row.is_some_and(|(other, _)| other == key) {
+                top_row = step(&mut top, reverse);
+            }
+            let have_key = rows.map(|row| row.is_some_and(|(other, _)| other == key));
+            for (layer, _) in layers.iter_mut().zip(have_key).filter(|(_, has_key)| *has_key) {
+                layer.iter_mut().for_each(Cursor::advance);
             }
         }
-        *skipped += (recent.unseen + older.unseen).saturating_sub(UNSEEN_MAX);
+
+        let unseen: u64 = layers[..2].iter().flatten().map(|layer| layer.unseen).sum();
+        *skipped += unseen.saturating_sub(UNSEEN_MAX);
         Ok(())
     }
 
@@ -302,10 +305,6 @@ impl ReadView {
     pub fn skipped(&self) -> u64 {
         self.base.skipped.load(Ordering::Relaxed)
     }
-}
-
-pub(super) fn step<I: DoubleEndedIterator>(iterator: &mut I, reverse: bool) -> Option<I::Item> {
-    if reverse { iterator.next_back() } else { iterator.next() }
 }
 
 impl fmt::Debug for ReadView {

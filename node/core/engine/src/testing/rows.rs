@@ -38,9 +38,9 @@ impl Map {
 }
 
 impl State for Map {
-    fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, HostFault> {
+    fn read(&mut self, key: &[u8], read: &mut dyn FnMut(&[u8])) -> Result<bool, HostFault> {
         self.check()?;
-        Ok(self.rows.get(key).cloned())
+        Ok(self.rows.get(key).map(|value| read(value)).is_some())
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), HostFault> {

@@ -31,8 +31,14 @@ pub(super) const DETAIL_BYTES_MAX: usize = 4 * 1024;
 /// Keys are the module's own; the owner of the state prefixes them. An error is a host fault: a
 /// guest can't cause one.
 pub trait State: Any + fmt::Debug + Send {
-    /// The value at `key`.
-    fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, HostFault>;
+    /// Shows the value at `key` to `read`, and returns whether there is one.
+    fn read(&mut self, key: &[u8], read: &mut dyn FnMut(&[u8])) -> Result<bool, HostFault>;
+    /// A copy of that value.
+    fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, HostFault> {
+        let mut found = None;
+        self.read(key, &mut |value| found = Some(value.to_vec()))?;
+        Ok(found)
+    }
     /// Sets the value at `key`.
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), HostFault>;
     /// Removes `key`, and returns how long its value was; `None` if it was not there.
@@ -512,8 +518,8 @@ impl CallResult {
 
 /// No state, for a start-up run: host functions refuse access to it before they get here.
 impl State for () {
-    fn get(&mut self, _key: &[u8]) -> Result<Option<Vec<u8>>, HostFault> {
-        Ok(None)
+    fn read(&mut self, _key: &[u8], _read: &mut dyn FnMut(&[u8])) -> Result<bool, HostFault> {
+        Ok(false)
     }
 
     fn put(&mut self, _key: &[u8], _value: &[u8]) -> Result<(), HostFault> {

@@ -21,7 +21,7 @@ use std::time::Duration;
 use super::super::damage::damaged;
 use super::super::pages::Pages;
 use super::super::usage::{Usage, row_bytes};
-use super::{Database, Error, Frozen, Incoming, Layout, OpenFile, Row, STATE, begin_durable};
+use super::{Change, Database, Error, Frozen, Incoming, Layout, OpenFile, STATE, begin_durable};
 use crate::marks::Mark;
 
 /// The cache of an unfinished copy, which is written in key order.
@@ -161,12 +161,16 @@ impl Database {
 }
 
 impl Step {
-    /// Commits `changes`, and then makes the step. Only a failure of the state file is an error.
-    pub(super) fn make(self, changes: &Frozen) -> Result<(Usage, Stepped), Error> {
+    /// Commits the `rows` of `changes`, and then makes the step. Only a failure of the state file is an error.
+    pub(super) fn make(
+        self,
+        changes: &Frozen,
+        rows: &[Change<'_>],
+    ) -> Result<(Usage, Stepped), Error> {
         // Without room the copy is removed first, because the commit may need its space.
         let step = (self.offer.room_bytes > changes.usage.live).then_some(self);
-        let usage = if changes.rows.is_empty() { changes.usage } else { changes.commit()? };
-        let stepped = match step.map(|step| step.copy(changes, usage)) {
+        let usage = if rows.is_empty() { changes.usage } else { changes.commit(rows)? };
+        let stepped = match step.map(|step| step.copy(changes, rows, usage)) {
             Some(Ok(stepped)) => stepped,
             Some(Err(error)) => Stepped::Postponed(error.to_string()),
             None => Stepped::Postponed("the disk has too little free space".into()),
@@ -174,9 +178,9 @@ impl Step {
         changes.pages.check().map(|()| (usage, stepped))
     }
 
-    fn copy(self, changes: &Frozen, usage: Usage) -> Result<Stepped, Error> {
+    fn copy(self, changes: &Frozen, rows: &[Change<'_>], usage: Usage) -> Result<Stepped, Error> {
         let mut draft = self.draft.map_or_else(|| Draft::new(self.layout, changes, usage), Ok)?;
-        if draft.advance(changes, self.offer.step_bytes)? {
+        if draft.advance(changes, rows, self.offer.step_bytes)? {
             draft.finish(usage).map(Stepped::Finished)
         } else {
             Ok(Stepped::Unfinished(draft))
@@ -192,18 +196,23 @@ impl Draft {
         Ok(Self { copy, next: Vec::new() })
     }
 
-    /// Catches up with `changes`, which are committed, and copies further rows. Returns whether the
+    /// Catches up with the committed `rows` of `changes`, and copies further rows. Returns whether the
     /// copy is complete.
-    fn advance(&mut self, changes: &Frozen, step_bytes: u64) -> Result<bool, Error> {
+    fn advance(
+        &mut self,
+        changes: &Frozen,
+        rows: &[Change<'_>],
+        step_bytes: u64,
+    ) -> Result<bool, Error> {
         // Durable, because redb keeps a list of all other pages in memory.
         let (txn, pace) = (begin_durable(&self.copy.file().redb)?, &changes.pages.pace);
-        let copied = changes.rows.partition_point(|row| *row.key() < self.next[..]);
-        let (behind, ahead) = changes.rows.split_at(copied);
+        let copied = rows.partition_point(|(key, _)| **key < self.next[..]);
+        let (behind, ahead) = rows.split_at(copied);
         let growth = changes.put(&self.copy.file().redb, &txn, behind)?;
         // New rows come on top of the step, so that no writer can outrun the copy. A hurried
         // checkpoint copies only that much.
-        let ahead = ahead.iter().map(Row::change);
-        let added: u64 = ahead.filter_map(|(key, value)| Some(row_bytes(key, value?))).sum();
+        let added: u64 =
+            ahead.iter().filter_map(|&(key, value)| Some(row_bytes(key, value?))).sum();
         let (mut table, mut bytes, mut is_complete) = (txn.open_table(STATE)?, 0, true);
         let source = changes.base()?.for_full_scan()?;
         let start = self.next.clone();

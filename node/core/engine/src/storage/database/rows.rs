@@ -9,14 +9,12 @@ use std::ops::Bound;
 use redb::{ReadableTable, WriteTransaction};
 
 use super::super::usage::row_bytes;
-use super::{Error, STATE};
+use super::{Change, Error, STATE};
 
 /// Rows that are written together. Each group costs a lookup, and may leave a page partly empty.
 const GROUP_ROWS: usize = 256;
 
 type Table<'txn> = redb::Table<'txn, &'static [u8], &'static [u8]>;
-/// A key and its value, or `None` to delete it.
-type Change<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// Writes `rows`, and returns by how many bytes the table has grown.
 pub(super) fn put<'a>(

@@ -127,7 +127,7 @@ fn a_view_outlives_an_installed_snapshot() {
     store.checkpoint().unwrap();
     let mut incoming = store.database.incoming().unwrap();
     let mut rows = Overlay::default();
-    rows.insert(Row::new(&[b"a"], Some(b"new")));
+    rows.insert(b"a", Some(b"new"));
     incoming.insert(&rows).unwrap();
     incoming.finish().unwrap();
     store.database.install(incoming).unwrap();

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::super::{Incoming, Overlay, Row};
+use super::super::{Incoming, Overlay};
 use super::*;
 use crate::testing::sim_disk::Fault;
 
@@ -107,7 +107,7 @@ fn the_file_of_checksums_is_replaced_with_a_fault_at_each_step() {
 
 pub(super) fn receive(incoming: Result<Incoming, Error>, rows: &Rows) -> Result<Incoming, Error> {
     let (mut incoming, mut overlay) = (incoming?, Overlay::default());
-    rows.iter().for_each(|(key, value)| overlay.insert(Row::new(&[key], Some(value))));
+    rows.iter().for_each(|(key, value)| overlay.insert(key, Some(value)));
     incoming.insert(&overlay)?;
     incoming.finish()?;
     Ok(incoming)

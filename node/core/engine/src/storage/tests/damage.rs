@@ -1,6 +1,6 @@
 //! Damaged files.
 
-use super::super::{Overlay, Row};
+use super::super::Overlay;
 use super::*;
 use crate::testing::sim_disk::Fault;
 
@@ -102,7 +102,7 @@ fn damage_in_a_replaced_file_fails_its_views_and_not_the_new_state() {
     let (disk, _) = written(&history(1));
     let (mut store, old_file) = (Store::open(&disk).unwrap(), disk.open(FILE.as_ref()).unwrap());
     let (mut incoming, mut new) = (store.database.incoming().unwrap(), Overlay::default());
-    new.insert(Row::new(&[b"a"], Some(b"new")));
+    new.insert(b"a", Some(b"new"));
     incoming.insert(&new).unwrap();
     incoming.finish().unwrap();
     store.database.install(incoming).unwrap();

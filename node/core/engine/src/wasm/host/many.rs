@@ -50,8 +50,10 @@ fn get_many(guest: &mut Guest<'_>, keys: Span, budget: u32, buf: Span) -> Result
         if run.len() >= RUN_KEYS_MIN {
             may_scan = values.scan(state, run)?;
         } else {
-            let value = if is_key(key) { state.get(key)? } else { None };
-            values.add(value.as_deref())?;
+            let mut added = Ok(());
+            let is_found =
+                is_key(key) && state.read(key, &mut |it| added = values.add(Some(it)))?;
+            if is_found { added } else { values.add(None) }?;
         }
     }
 

@@ -11,6 +11,7 @@ use balsa_protocol::limits::{
     STORED_VALUE_BYTES_MAX,
 };
 use bytes::Bytes;
+use smallvec::SmallVec;
 use wasmtime::{Caller, Linker};
 
 use super::{ABI, Guest, Meter, Span, bad_host_call, cost, host};
@@ -233,11 +234,24 @@ fn get(guest: &mut Guest<'_>, key: Span, buf: Span) -> Result<i64, HostError> {
     guest.meter.charge(cost::GET.call + cost::GET.byte * key.bytes())?;
     buf.of(guest.memory)?;
     let key = key.of(guest.memory)?;
-    let found = if is_key(key) { guest.run.state.get(key)? } else { None };
-    match found {
-        None => Ok(-1),
-        Some(value) => deliver(guest, value, buf, cost::GET.byte),
+    if !is_key(key) {
+        return Ok(-1);
     }
+
+    // The guest's buffer may overlap the key.
+    let key = SmallVec::<[u8; 64]>::from_slice(key);
+    let to = buf.of_mut(guest.memory)?;
+    let mut len = None;
+    guest.run.state.read(&key, &mut |value| {
+        len = Some(value.len());
+        match to.get_mut(..value.len()) {
+            Some(to) => to.copy_from_slice(value),
+            None => value.clone_into(&mut guest.run.unread),
+        }
+    })?;
+    let Some(len) = len else { return Ok(-1) };
+    guest.meter.charge(cost::GET.byte * len as u64)?;
+    Ok(i64::try_from(len).expect("a value is a few megabytes at most"))
 }
 
 /// Whether there can be a value at `key` at all.

@@ -21,8 +21,8 @@ struct Plumb {
 }
 
 impl State for Plumb {
-    fn get(&mut self, _key: &[u8]) -> Result<Option<Vec<u8>>, HostFault> {
-        Ok(None)
+    fn read(&mut self, _key: &[u8], _read: &mut dyn FnMut(&[u8])) -> Result<bool, HostFault> {
+        Ok(false)
     }
 
     fn put(&mut self, _key: &[u8], _value: &[u8]) -> Result<(), HostFault> {

@@ -1,32 +1,29 @@
-//! Where queues have their first rows, so that a scan need not step over the deleted ones again.
-//!
-//! Deleted rows stay in the way of scans until the next checkpoint. A module may have a queue for
-//! each of many owners, which the few [`gaps`](super::gaps) for missing rows could not cover.
+//! Ranges of keys that are known to have no rows, so that a search or a scan need not look there.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
-/// Enough for about 2000 queues with short keys. With more, all are forgotten and found again.
+/// Enough for about 2000 ranges with short keys. With more, all are forgotten and found again.
 const BYTES_MAX: usize = 256 * 1024;
 /// Memory of a range besides its two keys.
 const RANGE_BYTES: usize = 96;
 
-/// Ranges of keys without rows, each from the start of a scan up to the first row that it found.
+/// Some ranges of keys without rows.
 #[derive(Debug, Default)]
-pub(super) struct QueueHeads {
+pub(in crate::storage) struct Gaps {
     /// The end of each range, which is not included, by its start. No two ranges overlap.
     ends: BTreeMap<Vec<u8>, Vec<u8>>,
     bytes: usize,
 }
 
-impl QueueHeads {
+impl Gaps {
     /// The end of the range around `key`, if there is one.
-    pub(super) fn end(&self, key: &[u8]) -> Option<&[u8]> {
+    pub(in crate::storage) fn end(&self, key: &[u8]) -> Option<&[u8]> {
         self.last_from(key).map(|(_, end)| end).filter(|end| key < *end)
     }
 
     /// Adds a range without rows, and joins it with those that it overlaps or touches.
-    pub(super) fn add(&mut self, mut start: Vec<u8>, mut end: Vec<u8>) {
+    pub(in crate::storage) fn add(&mut self, mut start: Vec<u8>, mut end: Vec<u8>) {
         debug_assert!(start < end, "a range has no keys");
         while let Some((other, _)) = self.last_from(&end).filter(|(_, to)| start[..] <= **to) {
             let other = other.to_vec();
@@ -40,7 +37,7 @@ impl QueueHeads {
     }
 
     /// Shortens the range around `key`, which has a row now.
-    pub(super) fn fill(&mut self, key: &[u8]) {
+    pub(in crate::storage) fn fill(&mut self, key: &[u8]) {
         let Some((start, _)) = self.last_from(key).filter(|(_, end)| key < *end) else { return };
         let start = start.to_vec();
         self.remove(&start);
@@ -82,34 +79,34 @@ mod tests {
     proptest! {
         #[test]
         fn no_range_hides_a_row(steps in vec((0..30_u8, 0..6_u8), 1..60)) {
-            let mut heads = QueueHeads::default();
+            let mut gaps = Gaps::default();
             let mut is_empty = [false; 36];
             for (key, length) in steps {
                 if length == 0 {
-                    heads.fill(&[key]);
+                    gaps.fill(&[key]);
                     is_empty[usize::from(key)] = false;
                 } else {
-                    heads.add(vec![key], vec![key + length]);
+                    gaps.add(vec![key], vec![key + length]);
                     is_empty[usize::from(key)..usize::from(key + length)].fill(true);
-                    prop_assert!(heads.end(&[key]) >= Some(&[key + length][..]));
+                    prop_assert!(gaps.end(&[key]) >= Some(&[key + length][..]));
                 }
                 for key in 0..36 {
-                    let end = heads.end(&[key]).map_or(key, |end| end[0]);
+                    let end = gaps.end(&[key]).map_or(key, |end| end[0]);
                     prop_assert!((key..end).all(|key| is_empty[usize::from(key)]));
                 }
-                prop_assert_eq!(heads.bytes, heads.ends.len() * (RANGE_BYTES + 2));
+                prop_assert_eq!(gaps.bytes, gaps.ends.len() * (RANGE_BYTES + 2));
             }
         }
     }
 
     #[test]
-    fn many_queues_take_little_memory() {
-        let mut heads = QueueHeads::default();
+    fn many_ranges_take_little_memory() {
+        let mut gaps = Gaps::default();
         for queue in 0..10_000_u32 {
             let [start, end] = [0, 1].map(|row| [&queue.to_be_bytes()[..], &[row]].concat());
-            heads.add(start.clone(), end.clone());
-            assert_eq!(heads.end(&start), Some(&end[..]));
-            assert!(heads.ends.len() <= BYTES_MAX / RANGE_BYTES);
+            gaps.add(start.clone(), end.clone());
+            assert_eq!(gaps.end(&start), Some(&end[..]));
+            assert!(gaps.ends.len() <= BYTES_MAX / RANGE_BYTES);
         }
     }
 }
