@@ -20,8 +20,13 @@ use crate::{Sample, Selection};
 
 /// A command that has changed more is not kept.
 const ROWS_BYTES_MAX: usize = 16 * 1024;
+/// About as many rows fit those bytes, and no more are read.
+const ROWS_MAX: usize = 1024;
 /// Reading the rows delays the state machine, so one method has a command kept at most so often.
 const INTERVAL: Duration = Duration::from_millis(10);
+/// A command that has changed more rows counts as several. So a method has at most 3200 rows read in
+/// a second, which takes well under a hundredth of that time.
+const ROWS_PER_INTERVAL: usize = 32;
 /// But a method that was quiet can have so many kept at once.
 const BURST: u32 = 1_000;
 
@@ -63,7 +68,7 @@ struct Row {
 impl Rewinds {
     /// `module` has run `call`. `txn` has its writes, and has not merged them.
     pub fn offer(&mut self, call: &Call, module: &Module, txn: &Txn) {
-        if !txn.has_written() || !self.take_turn(&call.method) {
+        if !txn.has_written() || !self.take_turns(&call.method, txn.changed_rows()) {
             return;
         }
         let Some(rows) = txn.earlier_rows(ROWS_BYTES_MAX) else { return };
@@ -85,7 +90,7 @@ impl Rewinds {
         self.sample.select(is_wanted, false)
     }
 
-    fn take_turn(&mut self, method: &str) -> bool {
+    fn take_turns(&mut self, method: &str, rows: usize) -> bool {
         let now = Instant::now();
         let rested_at = match self.rested_at.get_mut(method) {
             Some(rested_at) => rested_at,
@@ -94,7 +99,8 @@ impl Rewinds {
 
         let has_turn = *rested_at < now + INTERVAL * BURST;
         if has_turn {
-            *rested_at = now.max(*rested_at) + INTERVAL;
+            let turns = rows.min(ROWS_MAX).div_ceil(ROWS_PER_INTERVAL);
+            *rested_at = now.max(*rested_at) + INTERVAL * turns as u32;
         }
         has_turn
     }
@@ -127,4 +133,21 @@ pub(crate) fn schema_of(module: &Module) -> u64 {
     let collections = declaration.collections.iter().flat_map(Message::encode_to_vec);
     let migrations = declaration.migrations.iter().flat_map(|name| name.bytes());
     xxh3_64(&collections.chain(migrations).collect::<Vec<_>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_with_many_rows_use_up_a_burst_sooner() {
+        let rested_after = |rows| {
+            let mut rewinds = Rewinds::default();
+            let rested_at = Instant::now() + INTERVAL * (BURST - 1);
+            rewinds.rested_at.insert("Transfer".into(), rested_at);
+            assert!(rewinds.take_turns("Transfer", rows));
+            rewinds.rested_at["Transfer"] - rested_at
+        };
+        assert_eq!([5, 500, 50_000].map(rested_after), [1, 16, 32].map(|turns| INTERVAL * turns));
+    }
 }
