@@ -96,6 +96,8 @@ impl Model {
             Step::Erase if is_upgraded => {
                 shop.trim(None, "root");
                 self.erased_ms = Some(self.clock_ms);
+                // An erasure moves the clock, so that later responses are told from erased ones.
+                self.clock_ms += 1;
             }
             Step::Room(_) | Step::Erase => {}
         }
