@@ -41,9 +41,10 @@ def test_actionlint():
 def test_the_jobs_have_each_phase_of_ci():
     steps = " ".join(re.findall(r"^ +\.ci/together .*", PHASES.replace("\\\n", ""), re.M))
     phases = {it.removesuffix("-built") for it in re.findall(r"test-[\w-]+", steps)}
-    # A job builds its own tests, and has time for all tests on Kubernetes and of the site.
+    # A job builds its own tests, and has time for Kubernetes, the site and the simulator.
     phases -= {"test-build", "test-beside", "test-links"}
-    assert targets("tests.yml") == phases | {"check", "previous", "test-kubernetes", "test-docs"}
+    further = {"check", "previous", "test-kubernetes", "test-docs", "test-seeds"}
+    assert targets("tests.yml") == phases | further
 
 
 def test_the_nightly_jobs_have_each_long_test():

@@ -15,7 +15,7 @@ jobs:
       matrix:
         targets:
           - audit
-          - test-rust-long
+          - test-seeds test-rust-long
           - test-typescript-long test-rustdoc test-docs
           - test-kubernetes
           - test-kubernetes-long
