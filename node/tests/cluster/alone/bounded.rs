@@ -12,7 +12,7 @@ use prost::Message;
 use crate::fixtures::hostile::{
     GET, GetRequest, GetResponse, PUT, PUT_MANY, PutManyRequest, PutRequest,
 };
-use crate::harness::{Cluster, Setup, turn_alone};
+use crate::harness::{Cluster, Setup, TIMEOUT, turn_alone};
 
 /// `resources.limits.memory` of the shipped StatefulSet.
 const MEMORY_BYTES: u64 = 512 * 1024 * 1024;
@@ -100,7 +100,8 @@ async fn a_node_under_full_load_stays_within_its_memory() {
     }
     cluster.start_all();
     cluster.ready().await;
-    let clients: Vec<_> = cluster.nodes.iter().map(|node| node.client()).collect();
+    // The last wide command waits for all others, which takes a slow machine over half a minute.
+    let clients: Vec<_> = cluster.nodes.iter().map(|node| node.client_within(TIMEOUT)).collect();
     let of = |number: u32| &clients[number as usize % clients.len()];
     let wide = join_all((0..WIDE).map(|number| write_much(of(number), number)));
     let writers = join_all((0..WRITERS).map(|number| write(of(number), number)));
