@@ -82,7 +82,7 @@ def test_ci_saves_its_cache_before_the_tests_and_after_they_have_failed(tmp_path
     program = """#!/bin/sh
 case "$0 $*" in
     '.ci/cache save') echo save >>steps ;;
-    *nextest*alone::*--skip*) echo tests >>steps; exit 1 ;;
+    *nextest*--skip*alone::*) echo tests >>steps; exit 1 ;;
 esac
 """
     assert run(tmp_path, program, ".ci/run").returncode != 0
