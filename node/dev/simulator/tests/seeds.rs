@@ -240,7 +240,8 @@ mod long {
     #[test]
     #[ignore = "long"]
     fn a_seed_has_one_trace_whatever_is_logged() {
-        let (quiet, logged) = (traces(&["2,1000000002"]), traces(&["2", "--log=debug"]));
+        let quiet = traces(&["2,1000000002"]);
+        let logged = traces(&["2", "--log=debug"]);
         assert_eq!(quiet[0], logged[0]);
         assert_ne!(quiet[0], quiet[1]);
     }

@@ -104,7 +104,8 @@ impl State for ModuleState {
         if let Some(reads) = &mut self.reads {
             reads.add(start.clone(), end.clone());
         }
-        let (own, txn) = (self.prefix.len(), &mut self.txn);
+
+        let txn = &mut self.txn;
         let is_unchanged =
             |from: &[u8], to: &[u8]| txn.command.range(from, Some(to)).next().is_none();
         if !range.reverse
@@ -113,12 +114,15 @@ impl State for ModuleState {
         {
             start = end.to_vec();
         }
-        let (mut first, skipped) = (None, txn.view.skipped());
+
+        let mut first = None;
+        let skipped = txn.view.skipped();
         txn.scan(&start, end.as_deref(), range.reverse, &mut |key, value| {
             debug_assert!(key.starts_with(&self.prefix), "a module sees a row of another");
             first.get_or_insert_with(|| key.to_vec());
-            visit(&key[own..], value)
+            visit(&key[self.prefix.len()..], value)
         })?;
+
         if !range.reverse
             && txn.view.skipped() > skipped
             && let Some(first) = first.or(end).filter(|first| start < *first)

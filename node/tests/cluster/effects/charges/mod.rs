@@ -292,7 +292,8 @@ mod long {
         let (rust, Some(typescript)) = (in_rust(), in_typescript()) else { return };
         let mut cluster = Cluster::stopped(Setup::default()).await;
         let sale = Sale::start(&mut cluster, &rust, 6000).await;
-        let (mut there, mut back) = (false, false);
+        let mut there = false;
+        let mut back = false;
         for _ in 0..5 {
             there |= sale.hand_over(&cluster, &typescript).await;
             back |= sale.hand_over(&cluster, &rust).await;

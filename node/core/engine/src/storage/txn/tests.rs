@@ -101,7 +101,8 @@ fn scanned_by(
     limit: usize,
 ) -> Vec<(Vec<u8>, Vec<u8>)> {
     let end = end.map(Vec::from);
-    let (mut rows, range) = (Vec::new(), ScanRange { start: start.into(), end, reverse });
+    let range = ScanRange { start: start.into(), end, reverse };
+    let mut rows = Vec::new();
     let mut add = |key: &[u8], value: &[u8]| {
         rows.push((key.to_vec(), value.to_vec()));
         if rows.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -192,7 +193,8 @@ proptest! {
         write(&mut txn, &after);
         if keeps_outer { txn.release(first) } else { txn.roll_back_to(first) }
 
-        let (mut expected, mut written) = (before, Changes::new());
+        let mut expected = before;
+        let mut written = Changes::new();
         let inner = inner.into_iter().filter(|_| keeps_inner);
         expected.extend(outer.into_iter().chain(inner).chain(after).filter(|_| keeps_outer));
         txn.merge(|key, value| drop(written.insert(key.into(), value.map(Vec::from))));
